@@ -52,6 +52,13 @@ impl ConfigFiles {
 /// The name of the operator's ssh_config.
 const CONFIG: &str = "ssh_config";
 
+/// The key types that nodes accept: Ed25519 and ECDSA, also in certificates and on security keys.
+/// `ssh` must offer no others, because a node closes the connection if it cannot parse a key.
+///
+/// These are patterns, because `ssh` rejects a name that it does not know. For the same reason, the
+/// option is written with its older name, which every version accepts.
+const KEY_TYPES: &str = "*ssh-ed25519*,*ecdsa-sha2-*";
+
 impl ClusterKeys {
     /// Returns the files of a person in the keys directory.
     pub fn config_files(&self, person: &str) -> ConfigFiles {
@@ -118,13 +125,14 @@ impl ClusterKeys {
     }
 
     /// Like `ssh_config`, but without identity options, so that `ssh` offers the user's default
-    /// keys.
+    /// keys, if they have one of the [`KEY_TYPES`].
     pub(crate) fn ssh_config_for_own_key(
         &self,
         targets: &[SshTarget],
         files: &ConfigFiles,
     ) -> Result<String, KeysError> {
-        self.config_text(targets, "with your own key", "", files)
+        let identity = format!("  PubkeyAcceptedKeyTypes {KEY_TYPES}\n");
+        self.config_text(targets, "with your own key", &identity, files)
     }
 
     fn config_text(

@@ -12,6 +12,7 @@
 //!   parses ssh_config files.
 //! * [`pki`] creates, stores, verifies and reloads keys, certificates and trust bundles (signed
 //!   lists of CAs and revocations).
+//! * `agent_messages` parses the responses of an ssh-agent.
 //! * `call_backs` handles nodes that cannot be dialled, for example behind NAT. A peer asks such a
 //!   node to *call back*, that is, to open the TCP connection for the peer's link.
 //! * `processes` detects two processes that run as the same node, and peers that are connected in
@@ -35,6 +36,7 @@
 //! * All rejections look the same to an unauthenticated client. The reasons appear only in the
 //!   node's log and counters.
 
+mod agent_messages;
 mod call_backs;
 pub mod client;
 pub mod client_threads;

@@ -153,7 +153,7 @@ fn ecdsa(curve: EcdsaCurve) -> Algorithm {
 
 /// Returns the key algorithms for users: Ed25519, ECDSA, and their FIDO variants. RSA and DSA are
 /// not allowed.
-fn people_keys() -> Vec<Algorithm> {
+pub(super) fn people_keys() -> Vec<Algorithm> {
     vec![
         Algorithm::Ed25519,
         ecdsa(EcdsaCurve::NistP256),

@@ -18,4 +18,5 @@ mod resume;
 mod revocation;
 mod secrets;
 mod supplied;
+mod unknown_type;
 mod wrong_clock;

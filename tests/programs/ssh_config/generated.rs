@@ -3,6 +3,7 @@
 //! An `Issuer` manages a keys directory, and writes these files into it. Its argument `nobody` is a
 //! passphrase prompt that always fails.
 
+use crate::fixtures::commands::ONE_NODE_INVENTORY;
 use crate::fixtures::keys::local_target;
 use crate::fixtures::wait::wait_for;
 use crate::transport::fixtures::ssh_client::SshClient;
@@ -18,7 +19,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::SystemTime;
-use support::{free_port, run};
+use support::{free_port, paxos_ctl, run};
 
 /// Returns the settings that `ssh` would use for this host, one on each line.
 fn resolved_settings(config: &Path, host: &str) -> String {
@@ -68,6 +69,25 @@ fn ssh_understands_the_generated_files() {
     let entries = String::from_utf8_lossy(&output.stdout);
     let ca = certify::public_line(&issuer.keys().host_ca_keys()[0]);
     assert!(entries.contains(ca.trim()), "{entries}");
+}
+
+#[test]
+fn ssh_offers_only_those_own_keys_whose_type_nodes_accept() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name);
+    Issuer::open_or_init(&path("keys"), "c", nobody).unwrap();
+    fs::write(path("inventory.yaml"), ONE_NODE_INVENTORY).unwrap();
+    let mut command = Command::new(paxos_ctl());
+    command.args(["ssh-config", "inventory.yaml", "--keys-dir", "keys", "--own-key"]);
+    let printed = run(command.current_dir(directory.path()), b"").expect(0);
+    fs::write(path("config"), printed.stdout()).unwrap();
+    let settings = resolved_settings(&path("config"), "n1");
+    let line = settings.lines().find(|line| line.starts_with("pubkeyaccepted")).unwrap();
+    let types: Vec<&str> = line.split([' ', ',']).skip(1).collect();
+    assert!(types.iter().all(|it| it.contains("ssh-ed25519") || it.contains("ecdsa")), "{line}");
+    for wanted in ["ssh-ed25519-cert-v01@openssh.com", "sk-ecdsa-sha2-nistp256@openssh.com"] {
+        assert!(types.contains(&wanted), "{line}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! SSH connection that carries one lane from one node to another. A *frame* is one message on a
 //! link.
 
+mod agent;
 mod authentication;
 mod call_backs;
 pub mod fixtures;

@@ -7,24 +7,46 @@
 
 use super::callbacks::Callbacks;
 use super::{DialError, USER, auth_result};
+use crate::transport::agent_messages::{REQUEST_IDENTITIES, RESPONSE_BYTES_MAX, listed_keys};
 use crate::transport::pki::checks::FORCE_COMMAND;
+use crate::transport::settings::people_keys;
 use russh::client::Handle;
 use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
+use russh::keys::key::parse_public_key;
 use russh::keys::ssh_key::public::KeyData;
 use russh::keys::ssh_key::{Certificate, HashAlg, PublicKey};
 use russh::{AgentAuthError, Signer};
+use std::io;
 use std::path::Path;
 use std::time::SystemTime;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-/// A connection to an ssh-agent, and the identities that the agent listed.
+/// A connection to an ssh-agent, and those of its identities that a node can accept.
 struct Agent {
     client: AgentClient<UnixStream>,
     held: Vec<AgentIdentity>,
 }
 
 impl Agent {
+    /// Connects to the agent and lists its keys. The caller applies the dial timeout.
+    async fn connect(socket: &Path) -> io::Result<Agent> {
+        let mut stream = UnixStream::connect(socket).await?;
+        // The request is a length and a message number.
+        stream.write_all(&[0, 0, 0, 1, REQUEST_IDENTITIES]).await?;
+        let length = stream.read_u32().await?;
+        if length > RESPONSE_BYTES_MAX {
+            return Err(io::Error::other(format!("response too large ({length} bytes)")));
+        }
+        let mut response = vec![0; length as usize];
+        stream.read_exact(&mut response).await?;
+        let keys =
+            listed_keys(&response).ok_or_else(|| io::Error::other("it did not list its keys"))?;
+        let held = keys.iter().filter_map(|key| usable_identity(key)).collect();
+        Ok(Agent { client: AgentClient::connect(stream), held })
+    }
+
     fn holds(&self, key: &PublicKey) -> bool {
         self.held.iter().any(|held| match held {
             AgentIdentity::PublicKey { key: held, .. } => held.key_data() == key.key_data(),
@@ -53,6 +75,18 @@ impl Signer for Agent {
     }
 }
 
+/// Parses a key or a certificate in wire format. Returns `None` unless nodes accept its key type,
+/// because each offered key uses up an authentication attempt.
+fn usable_identity(bytes: &[u8]) -> Option<AgentIdentity> {
+    let key = parse_public_key(bytes).ok()?;
+    let comment = String::new();
+    let identity = match key.key_data().certificate().cloned() {
+        Some(certificate) => AgentIdentity::Certificate { certificate, comment },
+        None => AgentIdentity::PublicKey { key, comment },
+    };
+    people_keys().contains(&key_of(&identity).algorithm()).then_some(identity)
+}
+
 fn key_of(identity: &AgentIdentity) -> &KeyData {
     match identity {
         AgentIdentity::PublicKey { key, .. } => key.key_data(),
@@ -75,13 +109,8 @@ pub(crate) async fn authenticate(
         let socket = socket.display().to_string();
         DialError::Agent { socket, reason }
     };
-    let client = AgentClient::connect_uds(socket).await.map_err(|e| failed(e.to_string()))?;
-    let mut agent = Agent { client, held: Vec::new() };
-    agent.held = agent.client.request_identities().await.map_err(|e| failed(e.to_string()))?;
-    // Skip RSA keys: nodes do not accept them, and each offered key uses up an authentication
-    // attempt.
-    let usable = || agent.held.iter().filter(|held| !key_of(held).algorithm().is_rsa());
-    let wanted = usable().filter(|held| key.is_none_or(|key| key.key_data() == key_of(held)));
+    let mut agent = Agent::connect(socket).await.map_err(|e| failed(e.to_string()))?;
+    let wanted = agent.held.iter().filter(|it| key.is_none_or(|key| key.key_data() == key_of(it)));
     let mut identities: Vec<_> = wanted.cloned().collect();
     identities.retain(|held| match held {
         AgentIdentity::Certificate { certificate, .. } => {
@@ -90,7 +119,7 @@ pub(crate) async fn authenticate(
         AgentIdentity::PublicKey { .. } => true,
     });
     if let Some(certificate) = certificate
-        && usable().any(|held| key_of(held) == certificate.public_key())
+        && agent.held.iter().any(|held| key_of(held) == certificate.public_key())
     {
         let (certificate, comment) = (certificate.clone(), String::new());
         identities.insert(0, AgentIdentity::Certificate { certificate, comment });

@@ -3,14 +3,17 @@
 //! The agent is a separate process, so its signatures are verified before use. The signing timeout
 //! is long, because the agent may prompt the user or wait for a security key to be touched.
 //!
-//! This module implements two requests of the agent protocol (draft-ietf-sshm-ssh-agent) itself,
-//! because russh's agent client fails on a key comment that is not UTF-8. Keys are compared as
-//! bytes, so the types and comments of the agent's other keys do not have to be parsed.
+//! Keys are compared as bytes, so the types and comments of the agent's other keys do not have to
+//! be parsed.
 //!
 //! Each signature opens a new connection and blocks the thread. Only the controller signs, so nodes
 //! are not affected.
 
 use crate::advice::rounded;
+use crate::transport::agent_messages::{
+    FAILURE, REQUEST_IDENTITIES, RESPONSE_BYTES_MAX, SIGN_REQUEST, SIGN_RESPONSE, field,
+    listed_keys,
+};
 use russh::keys::ssh_key::public::KeyData;
 use russh::keys::ssh_key::{Signature, SigningKey};
 use russh::keys::{PrivateKey, PublicKey};
@@ -26,16 +29,6 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for signing. The user may have to find and touch a security key.
 const SIGN_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The maximum size of a response from OpenSSH's agent (`AGENT_MAX_LEN` in ssh-agent.c).
-const RESPONSE_BYTES_MAX: u32 = 256 << 10;
-
-/// Message numbers of the agent protocol, from sections 3.1 and 6.1 of the draft.
-const FAILURE: u8 = 5;
-const REQUEST_IDENTITIES: u8 = 11;
-const IDENTITIES_ANSWER: u8 = 12;
-const SIGN_REQUEST: u8 = 13;
-const SIGN_RESPONSE: u8 = 14;
 
 /// A key that can sign as a CA.
 pub trait Signing: SigningKey {
@@ -82,11 +75,7 @@ impl Agent {
     /// Returns a message for the user if the agent is not running or does not respond.
     pub fn look(socket: &Path) -> Result<Agent, String> {
         let response = send_request(socket, &[REQUEST_IDENTITIES], LIST_TIMEOUT)?;
-        let keys = match response.split_first() {
-            Some((&IDENTITIES_ANSWER, list)) => identities(list),
-            _ => None,
-        };
-        let keys = keys.ok_or_else(|| failed(socket, "did not list its keys"))?;
+        let keys = listed_keys(&response).ok_or_else(|| failed(socket, "did not list its keys"))?;
         Ok(Agent { socket: socket.to_owned(), keys })
     }
 
@@ -218,29 +207,6 @@ fn read_until(agent: &mut UnixStream, mut bytes: &mut [u8], deadline: Instant) -
     Ok(())
 }
 
-/// Parses a list of keys: a count, then the bytes and the comment of each key.
-fn identities(mut list: &[u8]) -> Option<Vec<Vec<u8>>> {
-    let (count, rest) = list.split_first_chunk()?;
-    list = rest;
-    // The count needs no limit. If it is higher than the actual number of keys, `field` runs out of
-    // input and ends the loop.
-    let mut keys = Vec::new();
-    for _ in 0..u32::from_be_bytes(*count) {
-        keys.push(field(&mut list)?.to_vec());
-        let _comment = field(&mut list)?;
-    }
-    Some(keys)
-}
-
-/// Takes one length-prefixed field.
-fn field<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (length, rest) = bytes.split_first_chunk()?;
-    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    let (field, rest) = rest.split_at_checked(length)?;
-    *bytes = rest;
-    Some(field)
-}
-
 fn failed(socket: &Path, what: &str) -> String {
     format!("the ssh-agent at {} {what}", socket.display())
 }
@@ -249,6 +215,7 @@ fn failed(socket: &Path, what: &str) -> String {
 mod tests {
     use super::super::certify::new_key;
     use super::*;
+    use crate::transport::agent_messages::IDENTITIES_ANSWER;
     use std::os::unix::net::UnixListener;
 
     /// Starts a mock agent that sends these responses in order, and returns its socket path.

@@ -251,7 +251,7 @@ impl Drop for SshHandler {
                 info,
                 source = %self.source,
                 refusals,
-                "connection closed before authentication; unless a refusal was logged earlier, \
+                "connection closed before authentication; unless a refusal is logged for it, \
                  the client offered no key, or a certificate that is expired, not yet valid or \
                  has a bad signature"
             );

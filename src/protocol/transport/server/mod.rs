@@ -11,6 +11,7 @@
 //! [`limits`]: limits
 
 mod channel;
+mod closing;
 pub(crate) mod connection;
 pub(crate) mod context;
 mod dismissal;
@@ -530,10 +531,7 @@ async fn serve(
             connection.await
         }
     };
-    match ended {
-        Ok(()) => debug!(%source, "connection closed"),
-        Err(error) => debug!(%source, %error, "connection closed"),
-    }
+    closing::log(source, ended);
 }
 
 /// Disconnects a client because the node is stopping.

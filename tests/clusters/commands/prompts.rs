@@ -2,7 +2,7 @@
 //! host. `paxos` and `paxos-ctl` log in to several nodes at once, but only one prompt may read from
 //! the terminal at a time.
 
-use crate::coordination::shell;
+use crate::coordination::{one_node, shell};
 use crate::permit;
 use std::fs;
 use std::path::Path;
@@ -100,4 +100,23 @@ fn logins_prompt_one_after_another() {
         });
         assert!(answered >= 3, "{command}: {answered}");
     }
+}
+
+/// A `ProxyCommand` script that imitates a proxy on a port that SSH shares with HTTPS. It connects
+/// to port `$1` only after the client has sent its first line.
+const ROUTE_BY_FIRST_LINE: &str = r#"IFS= read -r line
+    exec 3<>"/dev/tcp/127.0.0.1/$1"
+    printf '%s\n' "$line" >&3
+    cat <&3 & exec cat >&3"#;
+
+#[test]
+fn the_client_speaks_first_at_a_terminal() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let script = cluster.path("route");
+    fs::write(&script, ROUTE_BY_FIRST_LINE).unwrap();
+    use_proxy(&cluster, &format!("bash {} %p", script.display()));
+    let terminal = run_on_terminal(&cluster, "paxos -F config put key value --timeout 20s");
+    let (exit, screen, stderr) = terminal.finish();
+    assert_eq!(exit, Some(0), "{screen}{stderr}");
 }

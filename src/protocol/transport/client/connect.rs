@@ -2,11 +2,12 @@
 
 use super::proxy::{ProxyProcess, StderrTail, Stream};
 use super::terminal::TerminalLogin;
-use super::{DialError, Endpoint, unused_login};
+use super::{DialError, Dialler, Endpoint, unused_login};
 use crate::advice::rounded;
 use crate::files::descriptors::{self, Priority};
 use crate::files::pod::is_in_pod;
 use crate::names;
+use crate::transport::settings::{PEER_VERSION_LINE, VERSION_LINE};
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
 use std::io;
@@ -45,6 +46,7 @@ tokio::task_local! {
 
 /// Opens a TCP connection to the endpoint, or starts its proxy command if it has one.
 pub(super) async fn open_stream(
+    dialler: Dialler,
     endpoint: &Endpoint,
     target: &str,
     limit: Duration,
@@ -62,7 +64,12 @@ pub(super) async fn open_stream(
     };
     // Wait if too many recent proxy commands for this node were abandoned during their login.
     unused_login::wait_for_capacity(&endpoint.host, endpoint.port).await;
-    let proxy = ProxyProcess::log_in(args, (&endpoint.host, endpoint.port), terminal, stderr);
+    let version = match dialler {
+        Dialler::Client => VERSION_LINE,
+        Dialler::Peer => PEER_VERSION_LINE,
+    };
+    let address = (endpoint.host.as_str(), endpoint.port);
+    let proxy = ProxyProcess::log_in(args, address, version, terminal, stderr);
     let proxy = proxy.await.map_err(|source| {
         let (target, program) = (target.to_string(), args.join(" "));
         DialError::Program { target, program, source }

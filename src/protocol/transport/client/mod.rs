@@ -248,7 +248,7 @@ async fn connect_and_log_in(
     // Keep the terminal until the handshake is over. Otherwise the next login would prompt just
     // before the caller abandons it.
     let mut terminal = endpoint.by_way_of.as_ref().and_then(|_| TerminalLogin::new());
-    let connecting = open_stream(endpoint, &target, limit, &mut terminal, stderr);
+    let connecting = open_stream(dialler, endpoint, &target, limit, &mut terminal, stderr);
     let stream = tokio::time::timeout_at(deadline, connecting)
         .await
         .map_err(|_| timeout("connecting"))??;

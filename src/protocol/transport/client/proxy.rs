@@ -14,7 +14,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Notify, watch};
@@ -36,6 +36,8 @@ pub(crate) struct ProxyProcess {
     /// The process and its output, until `drop` takes them. Dropping the process kills it.
     process: Option<(Child, ChildStdout)>,
     input: ChildStdin,
+    /// How many of the next bytes to write have been sent already, by [`ProxyProcess::log_in`].
+    sent_ahead: usize,
     /// Set while the command may still be logging in to a bastion. It becomes `None` once the
     /// command has produced output or exited.
     login: Option<LoginAttempt>,
@@ -80,10 +82,15 @@ impl StderrTail {
 
 impl ProxyProcess {
     /// Starts the proxy command for a host and port. At a terminal, also waits until the command
-    /// can no longer prompt.
+    /// can no longer prompt, which its first output shows.
+    ///
+    /// A proxy that routes by the client's first bytes produces no output until it has seen them.
+    /// The client's `version` line is therefore sent before the wait (RFC 4253, section 4.2). The
+    /// caller writes that line as usual, and it is not sent again.
     pub(super) async fn log_in(
         args: &[String],
         target: (&str, u16),
+        version: &str,
         terminal: &mut Option<TerminalLogin>,
         stderr: &mut StderrTail,
     ) -> io::Result<ProxyProcess> {
@@ -91,7 +98,12 @@ impl ProxyProcess {
         let mut running = None;
         loop {
             if running.is_none() && terminal.may_start() {
-                running = Some(Self::start(args, target, Some(terminal), stderr)?);
+                let mut proxy = Self::start(args, target, Some(terminal), stderr)?;
+                let line = format!("{version}\r\n");
+                // If the command has exited, the handshake fails on reading its output.
+                let _has_exited = proxy.input.write_all(line.as_bytes()).await;
+                proxy.sent_ahead = line.len();
+                running = Some(proxy);
             }
             if let Some(mut proxy) = running.take() {
                 match proxy.process.as_ref().map(|(_, output)| terminal.progress(output)) {
@@ -132,7 +144,7 @@ impl ProxyProcess {
         match (child.stdin.take(), child.stdout.take()) {
             (Some(input), Some(output)) => {
                 let login = Some(LoginAttempt::begin(host, port));
-                Ok(ProxyProcess { process: Some((child, output)), input, login })
+                Ok(ProxyProcess { process: Some((child, output)), input, sent_ahead: 0, login })
             }
             _ => Err(io::Error::other("cannot open pipes to the proxy command")),
         }
@@ -147,6 +159,15 @@ impl ProxyProcess {
             let _has_no_other_node = NODE_REACHED.try_with(|reached| reached.notify_one());
         }
         read
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        if self.sent_ahead == 0 {
+            return Pin::new(&mut self.input).poll_write(cx, bytes);
+        }
+        let skipped = self.sent_ahead.min(bytes.len());
+        self.sent_ahead -= skipped;
+        Poll::Ready(Ok(skipped))
     }
 }
 
@@ -209,7 +230,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Stream::Dialled(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Stream::Proxy(proxy) => Pin::new(&mut proxy.input).poll_write(cx, bytes),
+            Stream::Proxy(proxy) => proxy.poll_write(cx, bytes),
         }
     }
 
@@ -231,7 +252,6 @@ impl AsyncWrite for Stream {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::io::AsyncWriteExt;
 
     #[test]
     fn words_are_filled_in_as_by_openssh() {

@@ -3,3 +3,4 @@
 mod generated;
 mod parsing;
 mod revoked_host_keys;
+mod user_config;

@@ -185,6 +185,22 @@ impl ConnectError {
         ConnectError::new(format!("{KUBECTL} failed: {last}"), hint)
     }
 
+    /// Builds the error for a host whose name the user's ssh configuration gives to a node.
+    pub(super) fn of_node_alias(login: &Login, alias: &str) -> ConnectError {
+        let host = &login.host;
+        let cluster = alias.rsplit('.').nth(1).unwrap_or_default();
+        ConnectError::new(
+            format!(
+                "your ssh configuration sends \"ssh {host}\" to the node {alias} instead of the \
+                 host's sshd, because it includes the cluster's ssh_config"
+            ),
+            format!(
+                "in ~/.ssh/config, remove that Include or put it between the lines \"Match user \
+                 {cluster}\" and \"Host *\"; the node is then {cluster}@{host}"
+            ),
+        )
+    }
+
     /// Builds the error for a successful login whose shell only printed a message and did not run
     /// the command.
     pub(crate) fn of_login_shell(printed: &str) -> ConnectError {

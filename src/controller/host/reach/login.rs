@@ -7,7 +7,7 @@
 
 use super::child::{ChildGuard, ignoring_sigint};
 use crate::files::environment;
-use crate::transport::client::config_text::escape_tokens;
+use crate::transport::client::config_text::{escape_tokens, matches_patterns};
 use crate::transport::client::unused_login::LoginAttempt;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -208,25 +208,49 @@ impl Login {
     /// # Errors
     /// Returns an error message if `ssh` is missing or rejects its arguments.
     pub fn is_behind_another(&self) -> Result<bool, String> {
-        static KNOWN: LazyLock<Mutex<HashMap<Login, Result<bool, String>>>> =
-            LazyLock::new(Mutex::default);
-        let mut known = KNOWN.lock().expect("the lock is not poisoned");
-        known.entry(self.clone()).or_insert_with(|| self.query_proxy()).clone()
+        Ok(self.route()?.has_proxy)
     }
 
-    fn query_proxy(&self) -> Result<bool, String> {
+    /// Returns the `HostKeyAlias` of a node, if the user's ssh configuration applies that node's
+    /// options to this host. `ssh` would then connect to the node instead of the host's sshd.
+    pub(super) fn node_alias(&self) -> Option<String> {
+        self.route().ok()?.node_alias
+    }
+
+    fn route(&self) -> Result<Route, String> {
+        static KNOWN: LazyLock<Mutex<HashMap<Login, Result<Route, String>>>> =
+            LazyLock::new(Mutex::default);
+        let mut known = KNOWN.lock().expect("the lock is not poisoned");
+        known.entry(self.clone()).or_insert_with(|| self.query_route()).clone()
+    }
+
+    fn query_route(&self) -> Result<Route, String> {
         let effective_config = ignoring_sigint(SSH).arg("-G").args(self.words()).output();
         let output = effective_config.map_err(|error| format!("cannot run {SSH}: {error}"))?;
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
         }
+        let mut route = Route::default();
         let text = String::from_utf8_lossy(&output.stdout);
-        let leads = |line: &str| {
-            let (name, value) = line.split_once(' ').unwrap_or((line, ""));
-            matches!(name, "proxyjump" | "proxycommand") && value != "none"
-        };
-        Ok(text.lines().any(leads))
+        for (name, value) in text.lines().filter_map(|line| line.split_once(' ')) {
+            match name {
+                "proxyjump" | "proxycommand" if value != "none" => route.has_proxy = true,
+                "hostkeyalias" if matches_patterns(&["*.*.paxos"], value) => {
+                    route.node_alias = Some(value.to_owned());
+                }
+                _ => {}
+            }
+        }
+        Ok(route)
     }
+}
+
+/// Where the user's ssh configuration sends a login, according to `ssh -G`.
+#[derive(Clone, Default)]
+struct Route {
+    has_proxy: bool,
+    /// The `HostKeyAlias`, if it has the form `NODE.CLUSTER.paxos`.
+    node_alias: Option<String>,
 }
 
 /// This process's private directory for the control sockets of shared SSH connections.

@@ -58,6 +58,11 @@ impl RemoteProcess {
         command: &str,
         limit: Duration,
     ) -> Result<(RemoteProcess, Instant), ConnectError> {
+        // Check this before the login, because the node's `ProxyCommand` may log in to the same
+        // host, and `ssh` would then start itself without end.
+        if let Some(alias) = login.node_alias() {
+            return Err(ConnectError::of_node_alias(login, &alias));
+        }
         let ssh = || {
             let mut ssh = child::ignoring_sigint(SSH);
             ssh.arg("-T").args(login.words_of_master()).arg(command);

@@ -54,6 +54,10 @@ pub fn run(on: &Connection, sudo: bool, line: &str) -> Result<CommandOutput, Str
         if sudo { format!("sudo -n sh -c {}", shell_words::quote(line)) } else { line.to_owned() };
     let mut command = match on.login() {
         Some(login) => {
+            if let Some(alias) = login.node_alias() {
+                let error = ConnectError::of_node_alias(login, &alias);
+                return Err(format!("{}; {}", error.reason, error.hint));
+            }
             let mut ssh = Command::new(SSH);
             ssh.arg("-T").args(login.words()).arg(line);
             ssh

@@ -337,6 +337,17 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     {
         advice.push(ctl_hint!("find out why hosts cannot be reached: {}", "check"));
     }
+    let is_silent = |node: &NodeOverview| {
+        let has_failed = seen.responses.get(&node.name).is_some_and(Result::is_err);
+        node.running && has_failed && !node.starting && !node.waiting
+    };
+    if nodes.iter().any(is_silent) {
+        advice.push(ctl_hint!(
+            "some running nodes do not respond; test their ports with {}, and see {}",
+            "check",
+            "logs"
+        ));
+    }
     advice.extend(link_advice(seen));
     if !seen.starting.is_empty() {
         advice.push("wait until the starting nodes have read their logs".to_owned());
@@ -534,6 +545,18 @@ mod tests {
         seen.responses.remove("n3");
         seen.found.insert("n3".to_owned(), Err("no route to host".to_owned()));
         assert_eq!(next(&seen), "find out why hosts cannot be reached: paxos-ctl check");
+    }
+
+    #[test]
+    fn a_running_node_that_cannot_be_reached_calls_for_a_check() {
+        for blocked in [&["n3"][..], &["n1", "n2", "n3"]] {
+            let mut seen = seen(&["n1", "n2", "n3"], all_healthy());
+            for name in blocked {
+                seen.responses.insert((*name).to_owned(), Err("timed out".to_owned()));
+            }
+            let next = overview(&three_nodes(), &seen).next;
+            assert!(next.contains("test their ports with paxos-ctl check"), "{next}");
+        }
     }
 
     #[test]

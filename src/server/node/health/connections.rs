@@ -57,8 +57,8 @@ impl Absence {
         };
         match self {
             Absence::NoSignOfLife => format!(
-                "start {who} again, or find out why {it} cannot be reached: `paxos-ctl status` \
-                 and `paxos-ctl logs`"
+                "start {who} again, or find out why {it} cannot be reached: `paxos-ctl status`, \
+                 `paxos-ctl check` and `paxos-ctl logs`"
             ),
             Absence::Unresponsive => format!(
                 "{who} {is} connected but not responding: see whether {it} {is} paused or \

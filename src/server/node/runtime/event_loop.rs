@@ -3,7 +3,7 @@
 
 use super::gauges::Gauges;
 use super::inbox::Inbox;
-use super::runner::log_note;
+use super::runner::{PreVotes, log_note};
 use crate::disk::Log;
 use crate::node::driver::Driver;
 use crate::node::observe::node_status::StatusCell;
@@ -114,6 +114,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
     pub async fn run(mut self) -> Driver<L, P, W> {
         let mut batch: Vec<Event> = Vec::new();
         let mut gauges = Gauges::new(Arc::clone(&self.metrics));
+        let mut pre_votes = PreVotes::default();
         let mut next_tick = self.driver.now() + TICK;
         // Since the status was last published: how many ticks have passed, and whether all events
         // were heartbeats.
@@ -153,7 +154,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             self.driver.finish();
             self.beat.goes_on(Work::Publishing);
             let notes = self.driver.take_notes();
-            let logged = self.log_notes(&notes);
+            let logged = self.log_notes(&notes, &mut pre_votes);
             unpublished += usize::from(ticked);
             if logged || (ticked && self.is_status_due(unpublished, is_idle)) {
                 (unpublished, is_idle) = (0, true);
@@ -214,8 +215,11 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
     }
 
     /// Logs the protocol events, and returns whether there were any.
-    fn log_notes(&self, notes: &[Note]) -> bool {
+    fn log_notes(&self, notes: &[Note], pre_votes: &mut PreVotes) -> bool {
         for note in notes {
+            if pre_votes.is_repeated(note) {
+                continue;
+            }
             if let Some(event) = self.leadership_event(note) {
                 self.metrics.recent.add("", event);
             }

@@ -23,11 +23,33 @@ pub fn watched() -> Watched {
     }
 }
 
+/// Recognises repeated pre-votes. A node that cannot reach a quorum starts several each second, and
+/// logging them all would bury the lines that explain why.
+#[derive(Default)]
+pub(super) struct PreVotes {
+    /// Whether a pre-vote has started since this node last knew a leader.
+    has_started: bool,
+}
+
+impl PreVotes {
+    /// Returns whether `note` only repeats a pre-vote. Call this for every note.
+    pub(super) fn is_repeated(&mut self, note: &Note) -> bool {
+        match note {
+            Note::PreVoting => return std::mem::replace(&mut self.has_started, true),
+            Note::Leading(_) | Note::Following(..) | Note::LeaderLost(_) => {
+                self.has_started = false;
+            }
+            _ => {}
+        }
+        false
+    }
+}
+
 /// Logs a protocol event. Do not move this function to another module: each log line contains the
 /// module path, and operators' log filters match on it.
 pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
     match note {
-        Note::PreVoting => info!("starting a pre-vote"),
+        Note::PreVoting => info!("starting a pre-vote; it is repeated until a leader is known"),
         Note::Campaigning(ballot) => info!(%ballot, "phase 1: prepare"),
         Note::CampaignLost(ballot) => info!(%ballot, "phase 1 abandoned"),
         Note::Leading(ballot) => info!(%ballot, "leads"),
@@ -61,5 +83,24 @@ pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
         | Note::ReadRound
         | Note::PromisedItself { .. }
         | Note::AcceptedItself { .. } => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paxos::ballot::Ballot;
+
+    #[test]
+    fn one_pre_vote_is_logged_for_each_period_without_a_leader() {
+        let mut pre_votes = PreVotes::default();
+        for end in [Note::Leading(Ballot::ZERO), Note::Following(NodeId(2), Ballot::ZERO)] {
+            assert!(!pre_votes.is_repeated(&Note::PreVoting));
+            assert!(pre_votes.is_repeated(&Note::PreVoting));
+            assert!(!pre_votes.is_repeated(&Note::CampaignLost(Ballot::ZERO)));
+            assert!(pre_votes.is_repeated(&Note::PreVoting));
+            assert!(!pre_votes.is_repeated(&end));
+        }
+        assert!(!pre_votes.is_repeated(&Note::PreVoting));
     }
 }

@@ -81,6 +81,11 @@ fn check_state(text: &[u8]) {
 
 fn check_ssh_config(text: &[u8]) {
     const NAME: &str = "ssh_config";
+    // An `Include` would make the result depend on the other files of this machine.
+    let letters: Vec<u8> = text.iter().copied().filter(u8::is_ascii_alphabetic).collect();
+    if letters.windows("include".len()).any(|word| word.eq_ignore_ascii_case(b"include")) {
+        return;
+    }
     let read = scratch::with_file(NAME, text, |directory| SshConfig::load(&directory.join(NAME)));
     match read {
         Ok(config) => {

@@ -4,13 +4,17 @@
 //! client credentials. It ignores other options, but warns about those that affect which hosts are
 //! trusted or how they are reached. It also ignores hosts that are not nodes.
 //!
-//! `Include` and `Match` are errors, because they could change the connection's destination. As an
-//! exception, `Match host any` is allowed. Generated files contain such blocks so that `ssh any`
-//! connects to an available node.
+//! `Include` is followed. `Match` is an error, because it could change the connection's
+//! destination. As an exception, `Match host any` is allowed. Generated files contain such blocks
+//! so that `ssh any` connects to an available node.
 //!
 //! Quotes, tokens and variables have the same meaning as in OpenSSH; see
 //! [`config_text`](crate::transport::client::config_text).
 
+mod glob;
+mod include;
+mod nodes;
+mod paths;
 mod sections;
 mod warnings;
 
@@ -18,19 +22,21 @@ use super::proxy_jump::{self, Hop};
 use crate::advice::Advise;
 use crate::files::environment;
 use crate::files::{encoding, home_path};
-use crate::transport::client::config_text::{
-    ANY_NODE, arguments, escape_tokens, expand_tokens, expand_variables,
-};
+use crate::transport::client::config_text::{ANY_NODE, arguments, escape_tokens, expand_tokens};
 use crate::transport::client::credentials::{
     CredentialsError, load_certificate, load_host_check, load_identities, load_identity,
     with_suffix,
 };
 use crate::transport::client::revoked_hosts::RevokedHosts;
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck, parse_address};
-use sections::{Fault, Section, Value, options_of, sections};
+use include::Includes;
+use nodes::Names;
+use paths::{account_token, expand_path_variables};
+use sections::{Fault, Location, Section, Setting, Value, options_of, sections};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use thiserror::Error;
 
 /// The maximum length of a chain of jump hosts. A longer chain is assumed to be a loop, which would
@@ -67,6 +73,8 @@ struct Files {
     agent: Option<PathBuf>,
     /// The `IdentitiesOnly` option: if keys are listed, do not offer the agent's other keys.
     identities_only: bool,
+    /// The files and directories that the `Include` lines of the ssh_config refer to.
+    included: Arc<[PathBuf]>,
 }
 
 impl Node {
@@ -93,14 +101,16 @@ impl Node {
         Some(Node { name: name.to_owned(), endpoint, ..self.clone() })
     }
 
-    /// Returns the paths of the credential files. Some of them may not exist.
+    /// Returns the paths of the credential files, and of whatever the ssh_config includes. Some of
+    /// them may not exist.
     #[doc(hidden)]
     pub fn files(&self) -> Vec<PathBuf> {
         let Some(files) = &self.files else { return Vec::new() };
         let keys = files.keys();
         let implied = keys.iter().filter(|_| files.certificates.is_empty());
         let implied: Vec<PathBuf> = implied.map(|key| with_suffix(key, "-cert.pub")).collect();
-        [files.known_hosts.clone(), keys, files.certificates.clone(), implied, self.revoked.paths()]
+        let revoked = self.revoked.paths();
+        [&files.known_hosts[..], &keys, &files.certificates, &implied, &revoked, &files.included]
             .concat()
     }
 
@@ -169,7 +179,7 @@ pub enum ConfigError {
     /// A line is invalid or unsupported.
     #[error("{path}:{line}: {reason}; {}", self.hint())]
     Line {
-        /// The path of the ssh_config.
+        /// The path of the ssh_config, or of the included file that has the line.
         path: PathBuf,
         /// The line number, starting at 1.
         line: usize,
@@ -269,14 +279,15 @@ pub struct HostBlock {
     /// The `ProxyCommand` value, which can be the literal `none`.
     proxy_command: Option<String>,
     proxy_use_fdpass: Option<bool>,
-    /// The line number of the `ProxyJump` option, and its hops in order.
-    jumps: Option<(usize, Vec<Hop>)>,
+    /// The line of the `ProxyJump` option, and its hops in order.
+    jumps: Option<(Location, Vec<Hop>)>,
 }
 
 /// A parsed file.
 #[derive(Debug)]
 pub struct SshConfig {
     path: PathBuf,
+    included: Arc<[PathBuf]>,
     /// The nodes, in the order in which they appear in the file.
     pub hosts: Vec<HostBlock>,
     /// The names of the hosts that are neither nodes nor bastions.
@@ -299,14 +310,14 @@ impl SshConfig {
     }
 
     fn parse(path: &Path, text: &str) -> Result<SshConfig, ConfigError> {
-        let wrong =
-            |(line, reason): Fault| ConfigError::Line { path: path.to_owned(), line, reason };
-        let sections = sections(text).map_err(wrong)?;
-        let mut seen = BTreeSet::new();
-        let names = sections.iter().flat_map(|section| &section.patterns);
-        let names = names.filter(|name| !name.contains(['*', '?', '!']) && seen.insert(*name));
-        let (mut nodes, mut others): (Vec<&String>, Vec<&String>) =
-            names.partition(|name| has_alias_of_node(name, &sections));
+        let wrong = |(Location { path, line }, reason): Fault| ConfigError::Line {
+            path: path.to_path_buf(),
+            line,
+            reason,
+        };
+        let mut includes = Includes::default();
+        let sections = sections(path, text, Vec::new(), &mut includes).map_err(wrong)?;
+        let Names { mut nodes, mut others } = nodes::names(path, &sections).map_err(wrong)?;
         // A host counts as a node if its `HostKeyAlias` has the form `NODE.CLUSTER.paxos`. If no
         // host has such an alias, treat all hosts except the bastions as nodes. The user then gets
         // an error about the missing alias, instead of an empty list of nodes.
@@ -324,8 +335,9 @@ impl SshConfig {
         hosts.retain(|host| !is_incomplete || !jumps.contains(&host.name));
         let others: Vec<String> =
             others.into_iter().filter(|name| !jumps.contains(*name)).cloned().collect();
-        let warnings = warnings::find(path, text, &sections, &hosts, &others);
-        Ok(SshConfig { path: path.to_owned(), hosts, others, warnings })
+        let warnings = warnings::find(&sections, &hosts, &others);
+        let included = includes.sources.into_iter().collect();
+        Ok(SshConfig { path: path.to_owned(), included, hosts, others, warnings })
     }
 
     /// Returns the options of the node `name`, if this client can connect with them.
@@ -401,6 +413,7 @@ impl SshConfig {
             certificates: paths("CertificateFile", &host.certificate_files)?,
             agent,
             identities_only: host.identities_only == Some(true),
+            included: Arc::clone(&self.included),
         };
         let check = files.host_check(&alias).map_err(credentials)?;
         let (identity, others) = files.identities().map_err(credentials)?;
@@ -428,49 +441,40 @@ fn default_keys() -> Vec<PathBuf> {
     keys
 }
 
-/// Returns whether the host's `HostKeyAlias` has the form `NODE.CLUSTER.paxos`, like the principal
-/// in a node's host certificate.
-fn has_alias_of_node(name: &str, sections: &[Section<'_>]) -> bool {
-    let alias = options_of(name, sections).find(|(_, keyword, _)| keyword == "hostkeyalias");
-    alias.is_some_and(|(_, _, rest)| Value::of(rest).one.rsplit('.').next() == Some("paxos"))
-}
-
 /// Checks that a host's `ProxyJump` chain has no loop. A loop is possible because `ssh` looks up
 /// the first jump host in the same file, where a `ProxyJump` may apply to that host too.
-fn check_jump_loop(name: &str, sections: &[Section<'_>]) -> Result<(), Fault> {
-    let (mut name, mut line) = (name.to_owned(), 0);
-    for _ in 0..JUMPS_MAX {
+fn check_jump_loop(name: &str, sections: &[Section]) -> Result<(), Fault> {
+    let mut name = name.to_owned();
+    for jump in 1..=JUMPS_MAX {
         let host = HostBlock::of(&name, sections)?;
-        let (Some((number, _)), Some(hop)) = (&host.jumps, host.hops().first()) else {
-            return Ok(());
-        };
-        (name, line) = (expand_tokens(&hop.host, |it| host.token(it)), *number);
+        let (Some((at, _)), Some(hop)) = (&host.jumps, host.hops().first()) else { break };
+        name = expand_tokens(&hop.host, |it| host.token(it));
         // Treat a very long name as a loop too, because token expansion can make the name grow on
         // each iteration.
-        if name.len() > usize::from(u8::MAX) {
-            break;
+        if jump == JUMPS_MAX || name.len() > usize::from(u8::MAX) {
+            let reason = "this ProxyJump also applies to the bastion itself: put it below a Host \
+                          line that names only the nodes";
+            return Err((at.clone(), reason.to_owned()));
         }
     }
-    let reason = "this ProxyJump also applies to the bastion itself: put it below a Host line \
-                  that names only the nodes";
-    Err((line, reason.to_owned()))
+    Ok(())
 }
 
 impl HostBlock {
-    fn of(name: &str, sections: &[Section<'_>]) -> Result<HostBlock, Fault> {
+    fn of(name: &str, sections: &[Section]) -> Result<HostBlock, Fault> {
         let mut host = HostBlock { name: name.to_owned(), ..HostBlock::default() };
-        for (line, keyword, rest) in options_of(name, sections) {
-            host.set(*line, keyword, Value::of(rest)).map_err(|reason| (*line, reason))?;
+        for setting in options_of(name, sections) {
+            host.set(setting).map_err(|reason| (setting.at.clone(), reason))?;
         }
         Ok(host)
     }
 
     /// Applies an option. As in OpenSSH, the first value wins, but keys and certificates
     /// accumulate.
-    fn set(&mut self, line: usize, keyword: &str, value: Value<'_>) -> Result<(), String> {
-        let Value { text, all, one } = value;
+    fn set(&mut self, setting: &Setting) -> Result<(), String> {
+        let Value { text, all, one } = setting.value();
         let is = |word: &str| one.eq_ignore_ascii_case(word);
-        match keyword {
+        match setting.keyword.as_str() {
             "hostname" => _ = self.host_name.get_or_insert(one),
             "port" => {
                 let port = one.parse().map_err(|_| format!("invalid port \"{one}\""))?;
@@ -490,7 +494,7 @@ impl HostBlock {
             // As in OpenSSH, whichever of `ProxyJump` and `ProxyCommand` comes first wins.
             "proxyjump" if self.jumps.is_none() && self.proxy_command.is_none() => {
                 let hops = if is("none") { Vec::new() } else { proxy_jump::hops(&one)? };
-                self.jumps = Some((line, hops));
+                self.jumps = Some((setting.at.clone(), hops));
             }
             "proxycommand" if self.hops().is_empty() => {
                 arguments(text).map_err(|_| format!("{text:?} has unbalanced quotes"))?;
@@ -544,21 +548,8 @@ impl HostBlock {
 
     /// Expands `~`, tokens and environment variables in a path.
     fn path(&self, text: &str) -> Result<PathBuf, String> {
-        let token = |letter| match letter {
-            'd' => environment::text("HOME"),
-            'u' => environment::text("USER").or_else(|| environment::text("LOGNAME")),
-            'i' => Some(rustix::process::getuid().as_raw().to_string()),
-            letter => self.token(letter),
-        };
-        // Expand variables before tokens. Escape `%` in a variable's value, so that it is not
-        // mistaken for a token.
-        let variable = |name: &str| match environment::text(name) {
-            Some(value) => Some(escape_tokens(&value)),
-            // As in `ssh`, an empty variable expands to nothing.
-            None => environment::is_empty(name).then(String::new),
-        };
-        let text = expand_variables(text, variable)
-            .map_err(|name| format!("{name} has no value; set it, or write the path in full"))?;
+        let token = |letter| account_token(letter).or_else(|| self.token(letter));
+        let text = expand_path_variables(text)?;
         Ok(home_path::resolved(&expand_tokens(&text, token)))
     }
 
@@ -677,7 +668,8 @@ Host node2
         for (text, message) in [
             ("Host\n", "F:1: Host \"\" is not a list of names"),
             ("ProxyJump b\nHost a\n", "F:1: this ProxyJump also applies to the bastion"),
-            ("Include other\n", "F:1: include is not supported"),
+            ("Include /%h\n", "F:1: Include \"/%h\": %h is not supported"),
+            ("Include ~bob/x\n", "F:1: Include \"~bob/x\": this path is not supported"),
             ("Host a\nPort x\n", "F:2: invalid port \"x\""),
         ] {
             let error = parse(text).unwrap_err().to_string();

@@ -4,12 +4,11 @@
 //! A host in the file counts as a cluster node if its `HostKeyAlias` has the form
 //! `NODE.CLUSTER.paxos`.
 
-use super::sections::{Section, Value, options_of};
+use super::sections::{Location, Section, Setting, options_of};
 use super::{HostBlock, NODE_ALIAS};
 use crate::transport::client::config_text::matches_patterns;
 use crate::wire::show::escape::one_line;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 /// The maximum number of warnings of each kind. Without a limit, a file that is not an ssh_config
 /// at all would cause a warning for every line.
@@ -82,48 +81,44 @@ const IGNORED: [(&str, &[&str], &str); 13] = [
     ("VerifyHostKeyDNS", &["no", "false"], TRUST),
 ];
 
-/// Messages by line number.
-type Warnings = BTreeMap<usize, String>;
+/// Messages by file and line.
+type Warnings = BTreeMap<Location, String>;
 
 /// Returns the warnings about a file, in the order of its lines. `others` are the names of the
 /// hosts that are neither nodes nor bastions.
-pub(super) fn find(
-    path: &Path,
-    text: &str,
-    sections: &[Section<'_>],
-    nodes: &[HostBlock],
-    others: &[String],
-) -> Vec<String> {
-    let mut all = unknown_keywords(text, sections);
+pub(super) fn find(sections: &[Section], nodes: &[HostBlock], others: &[String]) -> Vec<String> {
+    let mut all = unknown_keywords(sections);
     all.extend(ignored_options(sections, nodes).into_iter().take(WARNINGS_MAX));
     all.extend(incomplete_nodes(sections, nodes, others).into_iter().take(WARNINGS_MAX));
-    let path = path.display();
-    all.iter().map(|(line, message)| format!("{path}:{line}: {}", one_line(message))).collect()
+    let show = |(Location { path, line }, message): (Location, String)| {
+        format!("{}:{line}: {}", path.display(), one_line(&message))
+    };
+    all.into_iter().map(show).collect()
 }
 
 /// Finds unknown keywords. Like `ssh`, this checks every section of the file. Checking only the
 /// sections of nodes would miss a misspelled `HostKeyAlias`, because a host with that mistake is
 /// not recognised as a node.
-fn unknown_keywords(text: &str, sections: &[Section<'_>]) -> Warnings {
+fn unknown_keywords(sections: &[Section]) -> Warnings {
     let known = format!("{KEYWORDS} {OTHER_KEYWORDS}").to_ascii_lowercase();
     let known: BTreeSet<&str> = known.split(' ').collect();
     let (mut warnings, mut tolerated) = (Warnings::new(), Vec::<String>::new());
-    for (line, keyword, rest) in sections.iter().flat_map(|section| &section.options) {
+    for setting in sections.iter().flat_map(|section| &section.options) {
+        let keyword = &setting.keyword;
         if keyword == "ignoreunknown" {
-            tolerated.extend(Value::of(rest).one.split(',').map(str::to_ascii_lowercase));
+            tolerated.extend(setting.value().one.split(',').map(str::to_ascii_lowercase));
         }
         let is_accepted = known.contains(keyword.as_str()) || matches_patterns(&tolerated, keyword);
         if is_accepted || warnings.len() == WARNINGS_MAX {
             continue;
         }
-        let typed = text.lines().nth(line - 1).unwrap_or_default().trim().trim_start_matches('"');
-        let typed = typed.get(..keyword.len()).unwrap_or(keyword);
-        let typed: String = typed.chars().take(KEYWORD_CHARS_MAX).collect();
+        let typed: String = setting.typed.chars().take(KEYWORD_CHARS_MAX).collect();
         let advice = match correction(&typed.to_ascii_lowercase()) {
             Some(meant) => format!("did you mean {meant}?"),
             None => "remove it, or list it in an IgnoreUnknown line above it".to_owned(),
         };
-        warnings.insert(*line, format!("the unknown keyword {typed} is ignored; {advice}"));
+        let message = format!("the unknown keyword {typed} is ignored; {advice}");
+        warnings.insert(setting.at.clone(), message);
     }
     warnings
 }
@@ -133,17 +128,17 @@ fn correction(keyword: &str) -> Option<&'static str> {
     KEYWORDS.split(' ').min_by_key(|known| typos(known)).filter(|known| typos(known) <= TYPOS_MAX)
 }
 
-fn ignored_options(sections: &[Section<'_>], nodes: &[HostBlock]) -> Warnings {
+fn ignored_options(sections: &[Section], nodes: &[HostBlock]) -> Warnings {
     let mut warnings = Warnings::new();
     for node in nodes {
         let options: Vec<_> = options_of(&node.name, sections).collect();
         for (option, harmless, instead) in IGNORED {
             // If an option is set more than once, `ssh` uses only the first value.
-            let first = options.iter().find(|(_, keyword, _)| keyword.eq_ignore_ascii_case(option));
-            if let Some((line, _, rest)) = first
-                && !harmless.contains(&Value::of(rest).one.to_ascii_lowercase().as_str())
+            let first = options.iter().find(|it| it.keyword.eq_ignore_ascii_case(option));
+            if let Some(first) = first
+                && !harmless.contains(&first.value().one.to_ascii_lowercase().as_str())
             {
-                warnings.insert(*line, format!("{option} is ignored; {instead}"));
+                warnings.insert(first.at.clone(), format!("{option} is ignored; {instead}"));
             }
         }
     }
@@ -152,16 +147,16 @@ fn ignored_options(sections: &[Section<'_>], nodes: &[HostBlock]) -> Warnings {
 
 /// Finds the hosts that were probably meant to be nodes: they use the same known-hosts file as the
 /// nodes, but lack a node's `HostKeyAlias`.
-fn incomplete_nodes(sections: &[Section<'_>], nodes: &[HostBlock], others: &[String]) -> Warnings {
-    let is_of_cluster = |rest: &str| {
-        let files = Some(Value::of(rest).all);
+fn incomplete_nodes(sections: &[Section], nodes: &[HostBlock], others: &[String]) -> Warnings {
+    let is_of_cluster = |setting: &Setting| {
+        let files = Some(setting.value().all);
         nodes.iter().any(|node| node.known_hosts == files)
     };
-    let warning = |section: &Section<'_>| {
+    let warning = |section: &Section| {
         let name = section.patterns.iter().find(|name| others.contains(name))?;
-        let (line, _, rest) = section.options.iter().find(|it| it.1 == "userknownhostsfile")?;
+        let setting = section.options.iter().find(|it| it.keyword == "userknownhostsfile")?;
         let message = format!("Host {name} is ignored, because it has no {NODE_ALIAS}");
-        is_of_cluster(rest).then_some((*line, message))
+        is_of_cluster(setting).then(|| (setting.at.clone(), message))
     };
     sections.iter().filter_map(warning).collect()
 }

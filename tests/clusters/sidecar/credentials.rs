@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::OpenOptionsExt;
 use std::process::Stdio;
 use support::{ChildGuard, free_port, poll_until};
 
@@ -127,4 +128,26 @@ fn the_api_port_requires_the_current_token() {
     // The health port needs no token, and does not serve the API.
     request_at(health, "GET /livez", "").expect(200);
     request_at(health, "GET /v1/kv/", "authorization: Bearer two\r\n").expect(404);
+}
+
+#[test]
+fn a_change_among_the_included_files_is_noticed() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let sidecar = Sidecar::start(&cluster, &[]);
+    let folder = cluster.path("conf.d");
+    fs::create_dir(&folder).unwrap();
+    let config = cluster.path("sidecar/secret/ssh_config");
+    let text = format!("Include {}/*\n{}", folder.display(), fs::read_to_string(&config).unwrap());
+    fs::write(cluster.path("new"), text).unwrap();
+    fs::rename(cluster.path("new"), config).unwrap();
+    sidecar.wait_for_first_reload();
+    // First a new file appears in the directory, and then that file is edited in place.
+    let mut options = fs::OpenOptions::new();
+    options.create(true).append(true).mode(0o600);
+    let mut file = options.open(folder.join("own")).unwrap();
+    let reloads = || sidecar.metric("paxos_sidecar_keys_reloads_total");
+    poll_until("the new file is read", || (reloads() == "2").then_some(()));
+    file.write_all(b"Port invalid\n").unwrap();
+    sidecar.wait_for_failed_reload();
 }

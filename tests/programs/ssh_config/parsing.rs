@@ -65,7 +65,7 @@ fn format_proxy(args: &[String]) -> String {
 
 /// Returns the host, port and proxy that `ssh` resolves for `name`, or `None` if it rejects the
 /// file.
-fn route_according_to_ssh(config: &Path, name: &str) -> Option<Vec<String>> {
+pub fn route_according_to_ssh(config: &Path, name: &str) -> Option<Vec<String>> {
     let output = Command::new("ssh").arg("-F").arg(config).args(["-G", name]).output().unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
     let find = |start: &str| text.lines().find(|line| line.starts_with(start)).map(str::to_owned);

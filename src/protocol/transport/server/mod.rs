@@ -21,6 +21,7 @@ mod listen;
 mod outbound;
 mod overload;
 mod probe;
+mod quick_ack;
 pub mod session;
 mod stdin;
 mod terminal;
@@ -52,6 +53,7 @@ pub use limits::source_of;
 use limits::{Admission, ConnectionPermit, Entry, connections_possible};
 use listen::{has_all_of_ipv4, lacks_ipv6, listen_on};
 use overload::Rejector;
+use quick_ack::QuickAck;
 use session::ExecSession;
 use std::io;
 use std::net::SocketAddr;
@@ -491,9 +493,10 @@ async fn serve(
     }
     let config = Arc::new(settings.server(&shared.keys.load()));
     let control = SocketControl::default();
+    let login = Arc::new(SetOnce::new());
+    let stream = QuickAck::until(Arc::clone(&login), stream);
     let socket = Socket::new(stream, WRITE_BEHIND_BYTES, control.clone());
     let changes = context.trust.changes();
-    let login = Arc::new(SetOnce::new());
     let evicted = permit.cut();
     let handler = SshHandler::new(context.clone(), source, permit, control.clone(), login.clone());
     let sessions = Arc::clone(&handler.sessions);

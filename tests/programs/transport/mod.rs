@@ -7,6 +7,7 @@
 
 mod agent;
 mod authentication;
+mod breaks;
 mod call_backs;
 pub mod fixtures;
 mod gossip;

@@ -59,6 +59,8 @@ pub(crate) struct OpenLink {
     /// The *presence* message, which the peer sends after its hello frame to identify its process.
     /// `None` on a gossip connection.
     pub(super) presence: Option<Presence>,
+    /// This node's keys at the time of the login.
+    pub(super) keys: Arc<NodeKeys>,
 }
 
 impl OpenLink {
@@ -228,11 +230,14 @@ impl LinkContext {
         settings: &Settings,
     ) -> Result<OpenLink, LinkFailure> {
         let changes = self.trust.changes();
+        let keys = self.keys.load_full();
         let (connection, endpoint) = self.log_in(address, mode, settings).await?;
         connection.count(&self.counters, &address.name);
         let greeting = self.greet(&connection, address.id, subsystem);
         match tokio::time::timeout(settings.dial_timeout, greeting).await {
-            Ok(Ok((channel, presence))) => Ok(OpenLink { connection, channel, changes, presence }),
+            Ok(Ok((channel, presence))) => {
+                Ok(OpenLink { connection, channel, changes, presence, keys })
+            }
             Ok(Err(text)) => {
                 connection.cut();
                 Err(LinkFailure::other(format!("{endpoint}: {text}")))

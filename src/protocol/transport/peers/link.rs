@@ -32,6 +32,7 @@ use crate::transport::server::LinkDown;
 use crate::transport::when_woken::when_woken;
 use crate::wire::peer::call_back::{Offer, encode_offer};
 use crate::wire::peer::presence::DialFault;
+use russh::keys::Certificate;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,6 +122,16 @@ enum Dial {
     First,
     /// The link has just broken, and the dial tests whether the peer is still alive.
     Probe,
+}
+
+/// What a link was opened with. Changing one of these closes the link on purpose, as in a key
+/// rotation. So if the next link has a different setup, the previous link was not at fault.
+#[derive(PartialEq)]
+struct Setup {
+    own_certificate: Certificate,
+    peer_certificate: Option<Certificate>,
+    peer_address: String,
+    dials_out: bool,
 }
 
 impl LinkTask {
@@ -222,13 +233,30 @@ impl LinkTask {
         let mut unsteady = 0;
         loop {
             let (since, address) = (tokio::time::Instant::now(), link.connection.address);
+            let setup = self.setup(&link);
             let why = self.pump(link).await;
             let held = since.elapsed();
-            unsteady = if held < STEADY { unsteady + 1 } else { 0 };
-            match self.probe(why, held, address).await {
-                Some(next) if unsteady < UNSTEADY_MAX => link = next,
-                _ => return held,
+            let Some(next) = self.probe(why, held, address).await else { return held };
+            if self.setup(&next) == setup {
+                self.outbox.record_break();
+                unsteady += 1;
             }
+            if held >= STEADY {
+                unsteady = 0;
+            }
+            if unsteady >= UNSTEADY_MAX {
+                return held;
+            }
+            link = next;
+        }
+    }
+
+    fn setup(&self, link: &OpenLink) -> Setup {
+        Setup {
+            own_certificate: link.keys.peer_certificate.clone(),
+            peer_certificate: link.connection.host().map(|host| host.certificate.clone()),
+            peer_address: self.address.borrow().address.clone(),
+            dials_out: *self.context.call_backs.dials_out.borrow(),
         }
     }
 
@@ -244,7 +272,7 @@ impl LinkTask {
         info!(peer = %self.name(), ?lane, call_back, "link up");
         self.context.events.link_up(peer, lane);
         let incarnation = link.incarnation();
-        let OpenLink { connection, channel, changes, presence } = link;
+        let OpenLink { connection, channel, changes, presence, .. } = link;
         let exchange = Exchange::new(&self.context.processes, peer, connection.address);
         presence.inspect(|presence| exchange.received(*presence));
         let is_consensus = lane == Lane::Consensus;
@@ -302,10 +330,7 @@ impl LinkTask {
         for pause in PROBES {
             tokio::time::sleep(pause).await;
             match self.open(Dial::Probe).await {
-                Ok(link) => {
-                    self.outbox.record_break();
-                    return Some(link);
-                }
+                Ok(link) => return Some(link),
                 Err(failure) if failure.shows_death(address) => {
                     let down = LinkDown { refused: true, error: failure.text };
                     let (peer_name, error) = (self.name(), &down.error);

@@ -33,8 +33,8 @@ const DEAD_LINK_TIMEOUT: Duration = Duration::from_secs(10);
 /// is counted as exactly that value.
 const SLOW_DISK_FACTOR: u64 = 5;
 
-/// A connection is reported as faulty once it has broken this many times in a row. A key rotation
-/// or an address change also breaks connections, but not this many times.
+/// A connection is reported as faulty once it has broken this many times in a row. Reconnecting
+/// after a key rotation or an address change does not count.
 const BREAKS_MIN: u8 = 4;
 
 const LARGE_PACKETS_LOST: &str = "large packets are lost, or that connection is blocked";

@@ -1,9 +1,9 @@
 //! What nodes store from cluster version 8 on: writes that carry a time before which they were not
 //! sent, the time of the newest dropped request id, and the refusal of a late write. Also the
-//! messages that came with that version.
+//! messages that came with that version, and the trust bundles that the store keeps.
 //!
-//! `cluster_version_8/` was written by the first binary that supported this version. It must never
-//! be written again.
+//! `cluster_version_8/` and `cluster_version_8_bundles/` were written by the first binaries that
+//! supported this version. They must never be written again.
 
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
 use crate::stored_node::{SNAPSHOTS, StoredNode, put, with_pattern, without_pattern};
@@ -46,12 +46,13 @@ fn write_sample(directory: &Path) {
     node.write(None, put("last", ""));
 }
 
-#[test]
-fn the_time_of_dropped_ids_is_read_from_the_log_and_from_a_snapshot() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library/cluster_version_8");
+/// Opens the sample `name` from its snapshot and from its log alone, and runs `check` on both
+/// nodes. Their stores must be equal.
+fn check_sample(name: &str, write: fn(&Path), check: fn(StoredNode)) {
+    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library").join(name);
     if std::env::var_os("WRITE_SAMPLES").is_some() && !sample.exists() {
         let fresh = tempfile::tempdir().unwrap();
-        write_sample(fresh.path());
+        write(fresh.path());
         copy(fresh.path(), &sample, without_pattern);
     }
     let digests = [true, false].map(|has_snapshot| {
@@ -60,18 +61,52 @@ fn the_time_of_dropped_ids_is_read_from_the_log_and_from_a_snapshot() {
         if !has_snapshot {
             std::fs::remove_dir_all(directory.path().join(SNAPSHOTS)).unwrap();
         }
-        let mut node =
-            StoredNode::start(directory.path(), &owner().cluster_name).with_new_session();
+        let node = StoredNode::start(directory.path(), &owner().cluster_name).with_new_session();
         let digest = node.driver.store().unwrap().digest();
+        check(node);
+        digest
+    });
+    assert_eq!(digests[0], digests[1]);
+}
+
+#[test]
+fn the_time_of_dropped_ids_is_read_from_the_log_and_from_a_snapshot() {
+    check_sample("cluster_version_8", write_sample, |mut node| {
         assert_late_copy_is_refused(&mut node);
         // A copy whose id is still stored gets its outcome, however late it is.
         let repeated = node.write_dated("kept", ClusterTime(0), put("kept", ""));
         let revision = node.driver.store().unwrap().view().get(b"kept").unwrap().mod_revision;
         assert_eq!(repeated, Ok(Outcome::Written { revision }));
         assert!(matches!(node.write(Some("new"), put("new", "")), Outcome::Written { .. }));
-        digest
     });
-    assert_eq!(digests[0], digests[1]);
+}
+
+/// Publishes seven bundles before the version is raised, and five afterwards. The bundles 2 to 4
+/// belong to a root key rotation.
+fn write_bundles(directory: &Path) {
+    write_log(directory, 5);
+    let mut node = StoredNode::start(directory, &owner().cluster_name);
+    for epoch in 1..=12 {
+        if epoch == 8 {
+            node.write(None, Operation::RaiseVersion { to: 8 });
+        }
+        let signed = Bytes::from(match epoch {
+            1 => "authority root current old\n",
+            2..=4 => "authority root current old\nauthority root next new\n",
+            _ => "authority root current new\n",
+        });
+        node.write(None, Operation::PublishBundle { epoch, signed });
+    }
+    write_snapshot(directory, &node);
+    node.write(None, put("last", ""));
+}
+
+#[test]
+fn the_same_bundles_are_kept_from_the_log_and_from_a_snapshot() {
+    check_sample("cluster_version_8_bundles", write_bundles, |node| {
+        let kept = node.driver.store().unwrap().bundles();
+        assert_eq!(Vec::from_iter(kept.iter().map(|(epoch, _)| *epoch)), [2, 4, 10, 11, 12]);
+    });
 }
 
 #[test]

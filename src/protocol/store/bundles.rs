@@ -6,7 +6,10 @@
 //! that still trusts the old key needs that linking bundle to verify the later ones. If the node
 //! catches up from a snapshot instead of the log, it must find the bundle in the store.
 //!
-//! **Older cluster versions.** Before [`BUNDLES_VERSION`], the store's rows hold only the latest
+//! Each bundle repeats all earlier revocations, so the other old bundles are deleted.
+//!
+//! **Older cluster versions.** Before [`FEW_BUNDLES_VERSION`], a bundle is deleted only when there
+//! are [`BUNDLES_MAX`]. Before [`BUNDLES_VERSION`], the store's rows hold only the latest
 //! bundle, because they must stay identical to the rows on nodes that run older releases. Earlier
 //! bundles are kept in memory, and written to rows when the cluster version is raised. A restart
 //! does not lose them, because at those versions a node replays its whole log at startup.
@@ -14,11 +17,11 @@
 use super::engine::{Change, Engine, ReadEngine, Space};
 use super::outcome::Outcome;
 use super::rows::{BUNDLE_KEY, decode_bundle, encode_bundle, number_key};
-pub use super::versions::BUNDLES_VERSION;
+pub use super::versions::{BUNDLES_VERSION, FEW_BUNDLES_VERSION};
 use super::writer::Writer;
 use crate::paxos::ballot::Slot;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 
 /// The maximum number of stored bundles. Bundles that replace a root key are evicted last; see
@@ -26,8 +29,39 @@ use std::ops::Bound;
 /// than a hundred rotations.
 pub const BUNDLES_MAX: usize = 256;
 
-/// The prefix of a line in a bundle that lists a root key.
+/// How many of the most recently published bundles are kept, whatever they list. The last one alone
+/// is not enough, because it may come from an outdated copy of the keys directory.
+pub const RECENT_BUNDLES: usize = 3;
+
+/// The prefix of a line in a bundle that lists a root key. The key's stage and the key follow.
 const ROOT_LINE: &[u8] = b"authority root ";
+
+/// The prefix of a line that lists a revocation. These lines follow those of the keys.
+const REVOCATION_LINE: &[u8] = b"revoked ";
+
+/// Returns the root keys that a bundle lists, without their stages.
+fn root_keys(signed: &[u8]) -> BTreeSet<&[u8]> {
+    let lines = signed.split(|byte| *byte == b'\n');
+    let head = lines.take_while(|line| !line.starts_with(REVOCATION_LINE));
+    let roots = head.filter_map(|line| line.strip_prefix(ROOT_LINE));
+    roots.filter_map(|rest| rest.splitn(2, |byte| *byte == b' ').nth(1)).collect()
+}
+
+/// Returns the indexes of the obsolete bundles in `kept`, which is ordered oldest first. The
+/// indexes are in descending order, so the caller can remove them one by one.
+///
+/// A bundle is needed if it is recent, or if it is the first or the last to link its root keys.
+/// Every revocation during a root key rotation publishes another bundle with the same root keys.
+pub fn obsolete(kept: &[Bytes]) -> Vec<usize> {
+    let roots: Vec<_> = kept.iter().map(|signed| root_keys(signed)).collect();
+    let is_link = |index: usize| {
+        let own = &roots[index];
+        let is_repeated = roots[..index].contains(own) && roots[index + 1..].contains(own);
+        own.len() > 1 && !is_repeated
+    };
+    let old = 0..kept.len().saturating_sub(RECENT_BUNDLES);
+    old.rev().filter(|index| !is_link(*index)).collect()
+}
 
 /// Returns the index of the bundle to evict from `kept`, which is ordered oldest first.
 ///
@@ -88,6 +122,7 @@ impl<E: Engine> Writer<'_, E> {
         } else {
             self.drop_a_bundle_if_full();
             self.put(Space::Bundles, &number_key(slot.0), &row);
+            self.drop_obsolete_bundles();
         }
         self.put(Space::Meta, &BUNDLE_KEY, &row);
         Outcome::BundleEpoch(epoch)
@@ -97,6 +132,17 @@ impl<E: Engine> Writer<'_, E> {
         let kept: Vec<_> = self.range(Space::Bundles, Bound::Unbounded).collect();
         if kept.len() == BUNDLES_MAX {
             let index = place_to_drop(kept.iter().map(signed_in));
+            self.delete(Space::Bundles, &kept[index].0);
+        }
+    }
+
+    /// Deletes the obsolete bundles, if the cluster version allows it.
+    pub(super) fn drop_obsolete_bundles(&mut self) {
+        if self.meta.cluster_version < FEW_BUNDLES_VERSION {
+            return;
+        }
+        let kept: Vec<_> = self.range(Space::Bundles, Bound::Unbounded).collect();
+        for index in obsolete(&Vec::from_iter(kept.iter().map(signed_in))) {
             self.delete(Space::Bundles, &kept[index].0);
         }
     }

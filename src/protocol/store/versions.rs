@@ -25,6 +25,7 @@
 //! | 6 | sessions are limited only in total, and not per client | `sessions` |
 //! | 6 | the holder of a lease does not include the user of a sidecar | `leases` |
 //! | 8 | the time of the newest dropped request ID is not stored | `sessions` |
+//! | 8 | obsolete trust bundles are kept, up to `BUNDLES_MAX` | `bundles` |
 
 /// Request IDs are retained for a minimum time. Earlier versions keep only a fixed number of the
 /// newest IDs.
@@ -63,6 +64,9 @@ pub const SERVING_VERSION: u16 = 7;
 
 /// The store refuses a delayed write if it may have dropped that write's request ID.
 pub const LATE_WRITES_VERSION: u16 = 8;
+
+/// The store keeps only the last few trust bundles, and those that link root keys.
+pub const FEW_BUNDLES_VERSION: u16 = 8;
 
 /// The highest cluster version that this release supports.
 pub(crate) const NEWEST: u16 = 8;

@@ -383,6 +383,7 @@ impl<E: Engine> Writer<'_, E> {
             if to == BUNDLES_VERSION {
                 self.store_early_bundles();
             }
+            self.drop_obsolete_bundles();
         }
         Outcome::ClusterVersion(self.meta.cluster_version)
     }

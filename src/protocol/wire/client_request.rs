@@ -9,6 +9,7 @@ use crate::paxos::ballot::ClusterTime;
 pub(crate) use crate::store::answer::{HOLDERS_BYTES_MAX, RESPONSE_BYTES_MAX};
 pub use crate::store::command::Condition;
 pub(crate) use crate::store::command::PRINCIPAL_BYTES_MAX;
+pub use crate::store::command::VALUE_BYTES_MAX;
 use crate::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
 pub use crate::store::events::Event;
 pub use crate::store::events::{Events, Poll, Position};

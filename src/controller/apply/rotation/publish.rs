@@ -21,6 +21,7 @@ use crate::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use crate::keys::ClusterKeys;
 use crate::keys::files::read_key;
 use crate::keys::nodes::NODE_KEY;
+use crate::wire::client_request::VALUE_BYTES_MAX;
 use crate::wire::error::Failure;
 
 impl KeyManager<'_> {
@@ -39,6 +40,13 @@ impl KeyManager<'_> {
             return Ok(());
         }
         let epoch = keys.trust_bundle().epoch;
+        if keys.bundle_file().text.len() > VALUE_BYTES_MAX {
+            return on_step(&format!(
+                "trust bundle {epoch} is larger than {} MiB, the limit of the cluster's log, so it \
+                 was delivered through the hosts only; unreachable nodes and backups do not get it",
+                VALUE_BYTES_MAX >> 20
+            ));
+        }
         self.publish_by(keys, &nodes).or_else(|why| {
             on_step(&format!(
                 "trust bundle {epoch} may be missing from the cluster's log, so unreachable nodes \

@@ -25,7 +25,7 @@ use crate::paxos::configuration::{Configurations, Genesis};
 use crate::paxos::message::{Entry, Payload};
 use crate::paxos::snapshot::SnapshotPoint;
 use crate::store::Store;
-use crate::store::bundles::{BUNDLES_MAX, place_to_drop};
+use crate::store::bundles::{BUNDLES_MAX, FEW_BUNDLES_VERSION, obsolete, place_to_drop};
 use crate::store::versions::{COORDINATION_VERSION, SNAPSHOTS_VERSION};
 use bytes::Bytes;
 use std::collections::VecDeque;
@@ -125,6 +125,16 @@ impl DueSnapshots {
         }
         // Copy the bytes, so that they do not keep a much larger buffer alive.
         self.bundles.push_back((epoch, Bytes::copy_from_slice(signed)));
+        self.drop_obsolete_bundles();
+    }
+
+    fn drop_obsolete_bundles(&mut self) {
+        if self.cluster_version >= FEW_BUNDLES_VERSION {
+            let kept: Vec<Bytes> = self.bundles.iter().map(|(_, signed)| signed.clone()).collect();
+            for index in obsolete(&kept) {
+                self.bundles.remove(index);
+            }
+        }
     }
 
     /// Records the replicated time and the cluster version for the slot about to be passed to
@@ -132,7 +142,10 @@ impl DueSnapshots {
     #[inline]
     pub(crate) fn reached(&mut self, time: ClusterTime, cluster_version: u16) {
         self.time = time;
-        self.cluster_version = self.cluster_version.max(cluster_version);
+        if cluster_version > self.cluster_version {
+            self.cluster_version = cluster_version;
+            self.drop_obsolete_bundles();
+        }
     }
 
     /// Counts an applied slot, and takes a snapshot if one is due. `before` is the cluster version
@@ -277,5 +290,18 @@ mod tests {
         assert_eq!(snapshot.head.bundles, store.bundles());
         assert_eq!(covers, Slot(3), "the last applied slot");
         assert!(snapshot.store.is_none() && due.take().is_none());
+    }
+
+    #[test]
+    fn a_node_without_a_store_forgets_obsolete_trust_bundles_too() {
+        let mut due = DueSnapshots::new(&genesis(), 1);
+        let epochs = |due: &DueSnapshots| Vec::from_iter(due.bundles.iter().map(|it| it.0));
+        let signed = Bytes::from_static(b"signed");
+        (1..=5).for_each(|epoch| due.published(epoch, &signed));
+        assert_eq!(epochs(&due), [1, 2, 3, 4, 5]);
+        due.reached(ClusterTime(1), FEW_BUNDLES_VERSION);
+        assert_eq!(epochs(&due), [3, 4, 5]);
+        due.published(6, &signed);
+        assert_eq!(epochs(&due), [4, 5, 6]);
     }
 }

@@ -272,8 +272,11 @@ class Requests:
             channel.close()
 
     async def at_any_node(self, request: Request, stdin: bytes = b"") -> list[bytes]:
-        """Runs an idempotent command and returns its lines of output. Each node is tried once."""
-        unknown, tries = None, len(self.client.nodes)
+        """Runs an idempotent command and returns its lines of output. Each node is tried once.
+
+        A single node is tried twice, because it closes a connection whose certificate expires.
+        """
+        unknown, tries = None, max(len(self.client.nodes), 2)
         while True:
             node, tries = "", tries - 1
             try:

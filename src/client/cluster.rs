@@ -76,9 +76,9 @@ pub(super) async fn connect(
     limit: Duration,
 ) -> Result<Open, LoginError> {
     let mut settings = Settings::default();
-    let (name, node) = (&node.name, node.reread());
+    let name = &node.name;
     settings.dial_timeout = (settings.dial_timeout + node.endpoint.start_time()).min(limit);
-    let connection = dial(&node, &settings).await?;
+    let connection = dial(node, &settings).await?;
     let opened = tokio::time::timeout(limit, RpcClient::open_for(&connection, delegation)).await;
     let client = match opened {
         Ok(Ok(client)) => client,
@@ -89,7 +89,7 @@ pub(super) async fn connect(
             return Err(AskError::Unreachable(message).into());
         }
     };
-    Ok(Open { client, connection: Some(Arc::new(connection)) })
+    Ok(Open { client, connection: Some(connection) })
 }
 
 /// An RPC channel, its SSH connection, and the connection's generation (see `Current`).

@@ -7,13 +7,14 @@
 //! fails immediately with the cached error.
 
 use super::endpoint::AskError;
+use super::renewal::follow_files;
 use super::ssh_config::Node;
 use crate::transport::client::{Connection, DialError, DialKeys, Dialler, StderrTail, dial_with};
 use crate::transport::settings::Settings;
 use crate::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long to wait before retrying a failed bastion login.
@@ -73,8 +74,9 @@ impl From<AskError> for LoginError {
     }
 }
 
-/// Connects and logs in.
-pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection, LoginError> {
+/// Reloads the credential files, connects and logs in.
+pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Arc<Connection>, LoginError> {
+    let node = &node.reread();
     let proxy = node.endpoint.by_way_of.as_ref();
     if let Some((_, reason)) = proxy.and_then(|proxy| recent_refusals().get(proxy).cloned()) {
         return Err(AskError::Denied(reason).into());
@@ -88,6 +90,8 @@ pub(super) async fn dial(node: &Node, settings: &Settings) -> Result<Connection,
     let error = match dialled {
         Ok(connection) => {
             HAS_LOGGED_IN.store(true, Ordering::Relaxed);
+            let connection = Arc::new(connection);
+            follow_files(&connection, node);
             return Ok(connection);
         }
         Err(error @ DialError::Agent { .. }) if HAS_LOGGED_IN.load(Ordering::Relaxed) => {

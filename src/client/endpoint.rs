@@ -19,7 +19,7 @@ use crate::wire::local::{
 use bytes::Bytes;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,7 +44,7 @@ pub enum NodeEndpoint {
 /// An endpoint with an open connection.
 pub enum OpenEndpoint {
     /// An SSH connection.
-    Node(Box<client::Connection>),
+    Node(Arc<client::Connection>),
     /// A connected Unix socket and its path.
     Socket(PathBuf, UnixStream),
 }
@@ -86,7 +86,7 @@ pub enum StreamInput {
 /// The output and exit status of the command.
 pub enum StreamOutput {
     /// The receiving side of an SSH channel, and the connection, which it keeps open.
-    Ssh(ChannelReceiver, Box<client::Connection>),
+    Ssh(ChannelReceiver, Arc<client::Connection>),
     /// Events from a Unix socket. A separate task reads the socket, which makes receiving cancel
     /// safe.
     Socket(mpsc::Receiver<ChannelEvent>),
@@ -135,7 +135,7 @@ impl NodeEndpoint {
     /// [`AskError::Unreachable`] or [`AskError::Denied`].
     pub async fn open(&self, limit: Duration) -> Result<OpenEndpoint, AskError> {
         match self {
-            NodeEndpoint::Node(node) => Ok(OpenEndpoint::Node(Box::new(dial(node, limit).await?))),
+            NodeEndpoint::Node(node) => Ok(OpenEndpoint::Node(dial(node, limit).await?)),
             NodeEndpoint::Socket(path) => {
                 let opened = tokio::time::timeout(limit, open_socket(path)).await;
                 let stream = opened.unwrap_or_else(|_| {
@@ -166,7 +166,7 @@ impl OpenEndpoint {
     /// The [`AskError`] variant indicates whether the node may have received the command.
     pub async fn ask(self, command: &[u8], limit: Duration) -> Result<CommandStream, AskError> {
         match self {
-            OpenEndpoint::Node(connection) => exec_on_node(*connection, command, limit).await,
+            OpenEndpoint::Node(connection) => exec_on_node(connection, command, limit).await,
             OpenEndpoint::Socket(path, stream) => {
                 let started =
                     tokio::time::timeout(limit, exec_on_socket(&path, stream, command)).await;
@@ -181,7 +181,7 @@ impl OpenEndpoint {
     }
 }
 
-async fn dial(node: &Node, limit: Duration) -> Result<client::Connection, AskError> {
+async fn dial(node: &Node, limit: Duration) -> Result<Arc<client::Connection>, AskError> {
     let mut settings = Settings::default();
     settings.dial_timeout = match node.identity {
         // Allow all of `limit`, because the ssh-agent may wait for the user to confirm the
@@ -193,7 +193,7 @@ async fn dial(node: &Node, limit: Duration) -> Result<client::Connection, AskErr
 }
 
 async fn exec_on_node(
-    connection: client::Connection,
+    connection: Arc<client::Connection>,
     command: &[u8],
     limit: Duration,
 ) -> Result<CommandStream, AskError> {
@@ -214,7 +214,7 @@ async fn exec_on_node(
             )));
         }
     };
-    let output = StreamOutput::Ssh(channel.receiver, Box::new(connection));
+    let output = StreamOutput::Ssh(channel.receiver, connection);
     Ok(CommandStream { input: StreamInput::Ssh(channel.sender), output })
 }
 

@@ -1,11 +1,11 @@
-//! Closes the SSH connections of several clients at once, for example when their certificate is
-//! replaced.
+//! Closes the SSH connections of several clients at once when their certificate is replaced, or
+//! moves them to the new certificate if it has the same permissions.
 //!
 //! Dropping the clients is not enough, because a running request or command keeps its connection
 //! open. That connection would still have the permissions of the old certificate.
 
 use super::endpoint::AskError;
-use crate::transport::client::Connection;
+use crate::transport::client::{ClientIdentity, Connection};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// All connections of the clients that were created with this group.
@@ -31,6 +31,14 @@ impl ConnectionGroup {
         for connection in state.connections.drain(..).filter_map(|weak| weak.upgrade()) {
             connection.cut();
         }
+    }
+
+    /// Presents the renewed certificate of `identity` on every connection. A connection on which
+    /// that fails stays open until its old certificate expires.
+    pub async fn renew(&self, identity: &ClientIdentity) {
+        let Some(certificate) = identity.certificate() else { return };
+        let open: Vec<_> = self.lock().connections.iter().filter_map(Weak::upgrade).collect();
+        futures::future::join_all(open.iter().map(|it| it.renew(certificate))).await;
     }
 
     pub fn is_closed(&self) -> bool {

@@ -43,6 +43,7 @@ pub mod members;
 #[doc(hidden)]
 pub mod node_errors;
 mod proxy_jump;
+mod renewal;
 pub mod rpc;
 #[doc(hidden)]
 pub mod rpc_error;

@@ -90,6 +90,11 @@ impl Node {
         Node { files: None, ..self }
     }
 
+    /// Returns whether `reread` reloads the credentials.
+    pub(super) fn has_files(&self) -> bool {
+        self.files.is_some()
+    }
+
     /// Returns another member of the same cluster, with the same credentials. Returns `None` if
     /// `address` is invalid.
     pub(super) fn peer(&self, name: &str, address: &str) -> Option<Node> {

@@ -87,6 +87,10 @@ impl Lane {
 /// The subsystem on which clients send binary frames instead of text commands.
 pub const RPC_SUBSYSTEM: &str = "paxos-rpc-2";
 
+/// The start of a subsystem name that continues with a renewed certificate in OpenSSH's text
+/// format. If the node accepts the request, that certificate applies to the whole connection.
+const RENEWAL_SUBSYSTEM: &str = "paxos-renew ";
+
 /// The subsystem on which a node reports its statistics to a peer, for `paxos top`.
 pub const SAMPLE_SUBSYSTEM: &str = "paxos-sample";
 

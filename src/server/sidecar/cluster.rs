@@ -5,10 +5,10 @@
 //! mounted Secret by swapping a directory symlink, and an operator may copy the files one by one.
 //! The old credentials stay in use until the new ones can be read and no node rejects them.
 //!
-//! If the new certificate has the same permissions, running requests keep their connections.
-//! Otherwise, the sidecar closes every connection that it opened with any earlier certificate. It
-//! then retries the interrupted requests, including those of watches and locks, with the new
-//! certificate. Commands that run on a node, such as `batch`, fail as if the node had crashed.
+//! If the new certificate has the same permissions, the open connections move to it. Otherwise, the
+//! sidecar closes every connection that it opened with any earlier certificate. It then retries
+//! the interrupted requests, including those of watches and locks, with the new certificate.
+//! Commands that run on a node, such as `batch`, fail as if the node had crashed.
 
 use super::credentials::{self, Credentials};
 use super::delegate::Delegate;
@@ -87,6 +87,10 @@ pub struct Cluster {
     metrics: Arc<Metrics>,
     /// Signals a forced reload of the credentials, after SIGHUP.
     reload: Notify,
+    /// Signals that the nodes reject the credentials in use, and that the files have changed.
+    outdated: Notify,
+    /// Wakes the requests that wait for new credentials.
+    switched: Notify,
     queries: Arc<Pool>,
     pub(super) pending: PendingWrites,
     pub(super) lock_requests: LockRequests,
@@ -164,7 +168,7 @@ impl Login {
         // just after the first read, its old contents would otherwise be stored with its new
         // fingerprint, and the change would never be detected.
         let nodes = Client::nodes_reporting(ssh_config, |_logged_above| ())?;
-        let certificate = nodes.iter().find_map(|node| credentials::certificate(&node.identity));
+        let certificate = nodes.iter().find_map(|node| node.identity.certificate());
         let dates = certificate.map(|it| (it.valid_after(), it.valid_before()));
         let serial = certificate.map_or(0, Certificate::serial);
         // Remove the file paths, so that the client keeps the credentials that were just read. It
@@ -278,6 +282,8 @@ impl Cluster {
             has_response,
             metrics,
             reload,
+            outdated: Notify::new(),
+            switched: Notify::new(),
             queries,
             pending: PendingWrites::default(),
             lock_requests: LockRequests::default(),
@@ -319,8 +325,8 @@ impl Cluster {
         send_in_order(self, user, call, timeout)
     }
 
-    /// Like `request`, but sends at once. If a change of permissions interrupts the request, it is
-    /// repeated with the new credentials.
+    /// Like `request`, but sends at once. If the request fails because its credentials were
+    /// replaced, it is repeated with the new ones.
     pub(super) async fn send(
         &self,
         user: Option<&Delegate>,
@@ -353,9 +359,12 @@ impl Cluster {
                 }
                 outcome => return outcome,
             };
+            if client.is_refused() {
+                let limit = timeout.saturating_sub(started.elapsed());
+                Box::pin(self.wait_for_new_credentials(&login, limit)).await;
+            }
             left = timeout.saturating_sub(started.elapsed());
-            // Retry only if a change of permissions has closed the connections.
-            if left.is_zero() || !login.connections.is_closed() {
+            if left.is_zero() || Arc::ptr_eq(&login, &self.login.load()) {
                 return Err(failure);
             }
             let is_same_user = login.credentials.users == self.login.load().credentials.users;
@@ -368,6 +377,15 @@ impl Cluster {
                 Code::UnknownOutcome if is_same_user => unknown = Some(failure),
                 _ => return Err(failure),
             }
+        }
+    }
+
+    /// If the files of the rejected `login` have changed, has them loaded now, and waits for that.
+    async fn wait_for_new_credentials(&self, login: &Arc<Login>, limit: Duration) {
+        let switched = self.switched.notified();
+        if Arc::ptr_eq(login, &self.login.load()) && login.replaced().is_some() {
+            self.outdated.notify_one();
+            let _are_unusable = tokio::time::timeout(limit.min(QUERY_TIMEOUT), switched).await;
         }
     }
 
@@ -436,7 +454,11 @@ impl Cluster {
                 }
             }
             self.login.load_full().learn_name(self.state().trouble.is_none()).await;
-            is_forced = tokio::time::timeout(POLL_INTERVAL, self.reload.notified()).await.is_ok();
+            is_forced = tokio::select! {
+                () = self.reload.notified() => true,
+                () = self.outdated.notified() => false,
+                () = tokio::time::sleep(POLL_INTERVAL) => false,
+            };
         }
     }
 
@@ -514,9 +536,12 @@ impl Cluster {
         new.client.set_members(&self.members.load());
         self.login.store(Arc::clone(&new));
         info!(file = %self.ssh_config.display(), "reloaded the credentials");
+        self.switched.notify_waiters();
         if !Arc::ptr_eq(&old.connections, &new.connections) {
             old.connections.close();
             info!("the permissions have changed; closed all connections that had the old ones");
+        } else if let Some(node) = new.nodes.first() {
+            new.connections.renew(&node.identity).await;
         }
         // Update the metrics last: `paxos-ctl` reads them to confirm that the switch is complete.
         self.metrics.connected.set(has_logged_in.into());

@@ -27,11 +27,11 @@ impl Credentials {
             // identities. Ignore the fallbacks that have no certificate. They would be compared by
             // key fingerprint, so a renewal that also replaces the key would be mistaken for a
             // change of permissions.
-            let fallbacks = node.others.iter().filter(|other| certificate(other).is_some());
+            let fallbacks = node.others.iter().filter(|other| other.certificate().is_some());
             fallbacks.chain([&node.identity])
         });
         for identity in identities {
-            match (certificate(identity), identity) {
+            match (identity.certificate(), identity) {
                 (Some(certificate), _) => all.add_certificate(certificate),
                 (None, ClientIdentity::Key(key)) => all.add_key(certify::print(key.public_key())),
                 (None, ClientIdentity::Agent { key: Some(key), .. }) => {
@@ -57,19 +57,11 @@ impl Credentials {
     }
 }
 
-pub(super) fn certificate(identity: &ClientIdentity) -> Option<&Certificate> {
-    match identity {
-        ClientIdentity::Certificate { certificate, .. }
-        | ClientIdentity::Agent { certificate: Some(certificate), .. } => Some(certificate),
-        _ => None,
-    }
-}
-
 /// Returns the user (tenant) name under which the cluster knows the sidecar. The name can be read
 /// only from a certificate that the cluster's own CA issued. Returns `None` for a plain key or a
 /// certificate from an external CA, because then only the nodes know the name.
 pub(super) fn tenant_name(nodes: &[Node]) -> Option<String> {
-    let own = certificate(&nodes.first()?.identity).filter(|it| !is_company_user(it))?;
+    let own = nodes.first()?.identity.certificate().filter(|it| !is_company_user(it))?;
     let mut principals = own.valid_principals().iter();
     let (_cluster, name) = principals.find_map(|it| it.strip_prefix("person:")?.split_once(':'))?;
     Some(person_name(name).to_owned())

@@ -8,16 +8,19 @@ use crate::transport::fixtures::commands::{ECHO, RUN_UNTIL_CANCELLED, SessionEve
 use crate::transport::fixtures::node::{
     LINKS_PER_PEER, TestNode, start_linked_pair, without_timeouts,
 };
-use crate::transport::fixtures::pki::{SERIAL, TestPki, key_id};
+use crate::transport::fixtures::pki::{SERIAL, TestPki, key_id, new_key};
 use bytes::Bytes;
 use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::client::{ChannelEvent, Connection, DialError, ExecChannel};
+use paxos_ssh_protocol::transport::client::{
+    ChannelEvent, ClientIdentity, Connection, DialError, ExecChannel,
+};
 use paxos_ssh_protocol::transport::pki::bundle::CaRole;
 use paxos_ssh_protocol::transport::pki::rights::Rights;
 use paxos_ssh_protocol::transport::pki::trust_bundle::Revocation;
 use paxos_ssh_protocol::transport::settings::Settings;
 use paxos_ssh_protocol::transport::{Lane, client};
-use std::time::{Duration, Instant, SystemTime};
+use russh::keys::PrivateKey;
+use std::time::{Duration, Instant};
 use support::time_limits;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -103,25 +106,57 @@ async fn an_unrelated_revocation_closes_no_connection() {
     assert_eq!(node.counters.disowned.value(), 0);
 }
 
-/// A certificate's expiry is only checked at login.
+/// Returns the key of a user who has a certificate.
+fn key_of(user: &ClientIdentity) -> &PrivateKey {
+    let ClientIdentity::Certificate { key, .. } = user else { panic!("there is no certificate") };
+    key
+}
+
 #[tokio::test]
-async fn a_connection_outlives_its_certificate_but_can_still_be_revoked() {
+async fn a_connection_is_closed_when_its_certificate_expires_unless_that_was_renewed() {
     let pki = TestPki::new();
     let node = TestNode::start(&pki, 1, without_timeouts()).await;
-    let dave = pki.user_expiring_in(3, "dave");
-    let expiry = SystemTime::now() + Duration::from_secs(3);
-    let connection = node.dial_as(&dave).await.unwrap();
-    let mut channel = start_echo(&connection).await;
-    let remaining = expiry.duration_since(SystemTime::now()).unwrap_or_default();
-    tokio::time::sleep(remaining + Duration::from_secs(1)).await;
+    // Erin's certificate is created first, so it does not expire after Dave's.
+    let erin = pki.user_expiring_in(5, "erin");
+    let dave = pki.user_expiring_in(5, "dave");
+    let dave_connection = node.dial_as(&dave).await.unwrap();
+    let erin_connection = node.dial_as(&erin).await.unwrap();
+    let mut dave_channel = start_echo(&dave_connection).await;
+    let mut erin_channel = start_echo(&erin_connection).await;
+    assert!(erin_connection.renew(&pki.user_certificate(key_of(&erin), "erin")).await);
+
+    let event = wait_for("the expiry", dave_channel.next()).await;
+    assert!(matches!(event, ChannelEvent::Closed(_)), "{event:?}");
+    assert!(dave_connection.exec(ECHO).await.is_err());
+    assert!(matches!(node.dial_as(&dave).await, Err(DialError::Denied { .. })));
     // An unrelated revocation makes the node check all of its connections again.
     pki.revoke(&[Revocation::KeyId("nobody".to_owned())]);
-    let new_login = node.dial_as(&dave).await;
-    assert!(matches!(new_login, Err(DialError::Denied { .. })), "the expiry was not enforced");
-    assert_echoes(&mut channel).await;
+    tokio::time::sleep(QUIET_PERIOD).await;
+    assert_echoes(&mut erin_channel).await;
     let started = Instant::now();
-    pki.revoke(&[Revocation::KeyId(key_id("dave"))]);
-    assert_closed(&mut channel, started).await;
+    pki.revoke(&[Revocation::KeyId(key_id("erin"))]);
+    assert_closed(&mut erin_channel, started).await;
+}
+
+#[tokio::test]
+async fn only_a_valid_certificate_for_the_same_key_and_user_renews_a_connection() {
+    let pki = TestPki::new();
+    let node = TestNode::start(&pki, 1, without_timeouts()).await;
+    let alice = pki.user("alice");
+    let connection = node.dial_as(&alice).await.unwrap();
+    let key = key_of(&alice);
+    for (fault, certificate) in [
+        ("another key", pki.user_certificate(&new_key(), "alice")),
+        ("another user", pki.user_certificate(key, "bob")),
+        ("another CA", TestPki::new().user_certificate(key, "alice")),
+        ("other permissions", pki.certificate_with(key, "alice", "read", 3600)),
+        ("a past expiry", pki.certificate_with(key, "alice", "admin", -1)),
+    ] {
+        assert!(!connection.renew(&certificate).await, "a certificate with {fault} was accepted");
+    }
+    assert!(connection.subsystem("paxos-renew half a certificate").await.is_err());
+    assert!(connection.renew(&pki.certificate_with(key, "alice", "admin", 60)).await);
+    start_echo(&connection).await;
 }
 
 #[tokio::test]

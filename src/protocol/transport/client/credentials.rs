@@ -257,6 +257,15 @@ pub(super) fn describe(certificate: &Certificate, sent_at: SystemTime) -> String
 }
 
 impl ClientIdentity {
+    /// Returns the certificate, unless there is none or only an ssh-agent knows it.
+    pub fn certificate(&self) -> Option<&Certificate> {
+        match self {
+            ClientIdentity::Certificate { certificate, .. }
+            | ClientIdentity::Agent { certificate: Some(certificate), .. } => Some(certificate),
+            _ => None,
+        }
+    }
+
     /// Returns whether this identity might use a certificate with the `force-command` option, which
     /// makes the node run a fixed command instead of the requested one.
     pub fn may_force_command(&self) -> bool {

@@ -22,6 +22,7 @@ pub mod revoked_hosts;
 pub mod terminal;
 pub mod unused_login;
 
+use super::RENEWAL_SUBSYSTEM;
 use super::counters::Counters;
 use super::settings::{Settings, WINDOW_BYTES};
 use super::socket::{Socket, SocketControl};
@@ -70,6 +71,9 @@ const PEER_WRITE_BEHIND_BYTES: usize = 2 * WINDOW_BYTES as usize;
 /// How long a ProxyCommand may take to reach the node. The limit is generous because the command
 /// may have to log in first, for example to a cloud provider (`kubectl`) or a bastion (`ssh`).
 const PROXY_START_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long a node may take to accept a renewed certificate.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The SSH user name. Nodes ignore it, because they identify a client by its key.
 pub(super) const USER: &str = "paxos";
@@ -435,6 +439,19 @@ impl Connection {
     /// Opens a subsystem without spawning tasks for the channel. The caller's own tasks drive it.
     pub async fn direct_subsystem(&self, name: &str) -> Result<DirectChannel, ChannelError> {
         self.open(Request::Subsystem(name)).await.map(DirectChannel::new)
+    }
+
+    /// Asks the node to apply a renewed certificate to this connection, so that the connection
+    /// outlasts the certificate with which it has logged in. Returns whether the node has agreed.
+    /// The key, the user and the permissions must be the same.
+    pub async fn renew(&self, certificate: &Certificate) -> bool {
+        let Ok(text) = certificate.to_openssh() else { return false };
+        let name = format!("{RENEWAL_SUBSYSTEM}{text}");
+        let asking = async {
+            let channel = self.open(Request::Subsystem(&name)).await.ok()?;
+            channel.write.close().await.ok()
+        };
+        matches!(tokio::time::timeout(RENEWAL_TIMEOUT, asking).await, Ok(Some(())))
     }
 
     /// Sends an SSH disconnect message. If this is not called, the connection closes once it and

@@ -8,19 +8,19 @@
 //! A connection stays open if the same login would succeed under the new `Trust`, with the same
 //! principal and permissions. The certificate must be valid at one of two times:
 //!
-//! * The time of the login. An open connection therefore survives the expiry of its certificate.
+//! * The time of the login. A link between nodes therefore survives the expiry of its certificate.
 //! * The current time. This matters for a member that logged in with its plain key because its
 //!   certificate had expired. Such a login is checked against this node's copy of the member's
 //!   certificate. After a renewal, that copy is valid now, but was not yet valid at the time of the
 //!   login.
 //!
-//! Certificates from an external CA are an exception. Their connections are closed on expiry,
-//! because companies rely on expiry to remove access.
+//! A user's connection is also closed when its certificate expires, unless the client has presented
+//! a renewed certificate on that connection.
 //!
 //! Each connection keeps a copy of its key or certificate for these checks. The checks cost little,
 //! because the `Trust` rarely changes.
 
-use super::identity::{Principal, Refusal, Trust, is_person_name};
+use super::identity::{Principal, Refusal, Trust};
 use arc_swap::ArcSwap;
 use russh::keys::{Certificate, PublicKey};
 use std::fmt;
@@ -90,7 +90,8 @@ pub trait Login {
     fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String>;
 }
 
-fn reverify(login: &impl Login, trust: &Trust, now: SystemTime) -> Result<(), String> {
+/// Checks that `trust` still accepts `login`. The error gives the reason.
+pub(crate) fn reverify(login: &impl Login, trust: &Trust, now: SystemTime) -> Result<(), String> {
     login.verify(trust, now).or_else(|_| login.verify(trust, login.at()))
 }
 
@@ -130,25 +131,67 @@ pub(crate) struct ClientLogin {
 /// the clock were adjusted or the machine suspended.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-impl ClientLogin {
-    /// Waits until the client's certificate from an external CA expires, and returns a message. For
-    /// any other kind of login, this waits forever.
-    pub(crate) async fn until_expired(&self) -> String {
-        // The name of an external CA's user has the prefix `ca:`, so it fails `is_person_name`.
-        let end = match (&self.credential, &self.principal) {
-            (Credential::Certificate(certificate), Principal::Person { name, .. })
-                if !is_person_name(name) =>
-            {
-                UNIX_EPOCH.checked_add(Duration::from_secs(certificate.valid_before()))
-            }
-            _ => None,
-        };
-        let Some(end) = end else { return std::future::pending().await };
-        while let Ok(left) = end.duration_since(SystemTime::now()) {
-            tokio::time::sleep(left.min(CLOCK_POLL_INTERVAL)).await;
-        }
-        "its certificate has expired".to_owned()
+/// Waits until the wall clock reaches `seconds` in Unix time.
+pub async fn sleep_until_unix_time(seconds: u64) {
+    let Some(end) = UNIX_EPOCH.checked_add(Duration::from_secs(seconds)) else {
+        return std::future::pending().await;
+    };
+    while let Ok(left) = end.duration_since(SystemTime::now()) {
+        tokio::time::sleep(left.min(CLOCK_POLL_INTERVAL)).await;
     }
+}
+
+impl ClientLogin {
+    /// Waits until a user's certificate expires. For a node or a plain key, this waits forever.
+    pub(crate) async fn until_expired(&self) {
+        match (&self.credential, &self.principal) {
+            (Credential::Certificate(certificate), Principal::Person { .. }) => {
+                sleep_until_unix_time(certificate.valid_before()).await;
+            }
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Returns this login with `certificate` in place of the user's current certificate.
+    ///
+    /// The certificate must be for the key with which the client has logged in, so the client gains
+    /// nothing that a new login would not give it. The name and the permissions must not change,
+    /// because the connection's running commands keep theirs.
+    pub(crate) fn renewed(
+        &self,
+        certificate: Certificate,
+        trust: &Trust,
+        now: SystemTime,
+    ) -> Result<ClientLogin, RenewalError> {
+        match &self.credential {
+            Credential::Certificate(old) if old.public_key() == certificate.public_key() => {}
+            _ => return Err(RenewalError::OtherKey),
+        }
+        let principal = trust.accept_certificate(&certificate, self.source, now)?;
+        let mut expected = self.principal.clone();
+        let Principal::Person { serial, .. } = &mut expected else {
+            return Err(RenewalError::OtherAccess);
+        };
+        *serial = Some(certificate.serial());
+        if principal != expected {
+            return Err(RenewalError::OtherAccess);
+        }
+        let credential = Credential::Certificate(Box::new(certificate));
+        Ok(ClientLogin { credential, source: self.source, at: now, principal })
+    }
+}
+
+/// Why a certificate cannot replace the one with which a connection has logged in.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RenewalError {
+    #[error("it cannot be parsed")]
+    Malformed,
+    #[error("the connection has not logged in with a certificate for the same key")]
+    OtherKey,
+    #[error("it is not for the same user with the same permissions")]
+    OtherAccess,
+    #[error(transparent)]
+    Refused(#[from] Refusal),
 }
 
 impl Login for ClientLogin {

@@ -14,6 +14,7 @@ use super::channel::{EXIT_OVERFLOW, Purpose, ServerChannel, TRICKLE_WINDOW};
 use super::context::ServerContext;
 use super::dismissal::OpenSessions;
 use super::limits::ConnectionPermit;
+use super::login::{CurrentLogin, describe};
 use super::outbound::{shortcut_to, write_output};
 use super::probe::Probe;
 use super::session::{ExecRequest, ExecSession, TransportEnds};
@@ -29,7 +30,7 @@ use crate::transport::pki::identity::{Principal, Refusal};
 use crate::transport::pki::live::{ClientLogin, Credential};
 use crate::transport::settings::WINDOW_BYTES;
 use crate::transport::socket::SocketControl;
-use crate::transport::{Lane, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
+use crate::transport::{Lane, RENEWAL_SUBSYSTEM, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use russh::keys::ssh_key::{Certificate, HashAlg};
 use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPublicKey};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Sig};
@@ -38,15 +39,13 @@ use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
-use tokio::sync::SetOnce;
 
 pub(crate) struct SshHandler {
     context: Arc<ServerContext>,
     source: SocketAddr,
     permit: ConnectionPermit,
     control: SocketControl,
-    /// Set once, when the client has authenticated.
-    known: Arc<SetOnce<ClientLogin>>,
+    known: CurrentLogin,
     principal: Option<Principal>,
     /// The accepted login. It is moved to `known` when russh completes the authentication.
     login: Option<ClientLogin>,
@@ -64,7 +63,7 @@ impl SshHandler {
         source: SocketAddr,
         permit: ConnectionPermit,
         control: SocketControl,
-        known: Arc<SetOnce<ClientLogin>>,
+        known: CurrentLogin,
     ) -> SshHandler {
         SshHandler {
             context,
@@ -288,14 +287,7 @@ impl Handler for SshHandler {
         if decision.is_ok() {
             self.context.counters.login_faults.certificate_accepted(certificate.valid_after());
         }
-        let presented = format!(
-            "certificate {:?} serial {} for key {} by CA {}",
-            loggable(certificate.key_id()),
-            certificate.serial(),
-            certificate.public_key().fingerprint(HashAlg::Sha256),
-            certificate.signature_key().fingerprint(HashAlg::Sha256),
-        );
-        Ok(self.decide(user, proof, decision, &presented, now))
+        Ok(self.decide(user, proof, decision, &describe(certificate), now))
     }
 
     async fn auth_succeeded(&mut self, session: &mut Session) -> Result<(), russh::Error> {
@@ -312,8 +304,7 @@ impl Handler for SshHandler {
             if let Some(name) = self.context.trust.load().member(&login.principal) {
                 self.control.count(self.context.counters.labelled.traffic(name));
             }
-            // This cannot fail, because a connection authenticates only once.
-            let _known = self.known.set(login);
+            self.known.set(login);
         }
         self.login_period.end = Instant::now();
         self.context.counters.authenticated.increment();
@@ -462,7 +453,17 @@ impl Handler for SshHandler {
         {
             return self.start_session(id, ExecRequest::Subsystem(name.to_string()), session);
         }
-        self.not_offered(&format!("the subsystem \"{}\"", loggable(name)));
+        let refused = match name.strip_prefix(RENEWAL_SUBSYSTEM) {
+            Some(certificate) => match self.known.renew(certificate, &self.context.trust) {
+                Ok(principal) => {
+                    self.principal = Some(principal);
+                    return session.channel_success(id);
+                }
+                Err(why) => format!("a renewed certificate: {why}"),
+            },
+            None => format!("the subsystem \"{}\"", loggable(name)),
+        };
+        self.not_offered(&refused);
         session.channel_failure(id)
     }
 

@@ -18,6 +18,7 @@ mod dismissal;
 mod keepalive;
 pub mod limits;
 mod listen;
+mod login;
 mod outbound;
 mod overload;
 mod probe;
@@ -43,7 +44,7 @@ use crate::telemetry::watchdog::{Beat, Watchdog, Watched, Work};
 use crate::tenants::buffers::BufferBudget;
 use crate::transport::peers::gossip::GossipArrival;
 use crate::transport::pki::identity::NodeKeys;
-use crate::transport::pki::live::{Changes, ClientLogin, LiveTrust};
+use crate::transport::pki::live::LiveTrust;
 use crate::transport::processes::Processes;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -52,6 +53,7 @@ use context::ServerContext;
 pub use limits::source_of;
 use limits::{Admission, ConnectionPermit, Entry, connections_possible};
 use listen::{has_all_of_ipv4, lacks_ipv6, listen_on};
+use login::{CurrentLogin, TOO_SLOW};
 use overload::Rejector;
 use quick_ack::QuickAck;
 use session::ExecSession;
@@ -62,7 +64,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tickets::Opening;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::SetOnce;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -493,8 +494,8 @@ async fn serve(
     }
     let config = Arc::new(settings.server(&shared.keys.load()));
     let control = SocketControl::default();
-    let login = Arc::new(SetOnce::new());
-    let stream = QuickAck::until(Arc::clone(&login), stream);
+    let login = CurrentLogin::default();
+    let stream = QuickAck::until(Arc::clone(&login.completed), stream);
     let socket = Socket::new(stream, WRITE_BEHIND_BYTES, control.clone());
     let changes = context.trust.changes();
     let evicted = permit.cut();
@@ -518,14 +519,14 @@ async fn serve(
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = &mut connection => ended,
-        why = untrusted(context, &login, changes) => {
+        why = login.until_untrusted(&context.trust, changes) => {
             context.counters.disowned.increment();
             warn!(%source, why, "connection closed: the other end is no longer trusted");
             sessions.dismiss(&why).await;
             control.abort();
             connection.await
         }
-        why = until_login_aborted(&settings, call, &evicted, &login) => {
+        why = login.until_aborted(&settings, call, &evicted) => {
             if why == TOO_SLOW {
                 context.counters.unauthenticated_cut.increment();
             }
@@ -557,38 +558,4 @@ async fn close_gracefully(
             session.await
         }
     }
-}
-
-const TOO_SLOW: &str = "it did not authenticate in time";
-
-/// Returns why an unauthenticated connection must be closed. Never returns after a login.
-async fn until_login_aborted(
-    settings: &Settings,
-    call: Option<OwnedSemaphorePermit>,
-    evicted: &CancellationToken,
-    login: &SetOnce<ClientLogin>,
-) -> &'static str {
-    // The other end of a call-back is a node, which needs no time to type a passphrase.
-    let grace = if call.is_some() { settings.dial_timeout } else { settings.login_grace };
-    tokio::select! {
-        // The client has authenticated.
-        _login = login.wait() => drop(call),
-        () = tokio::time::sleep(grace) => return TOO_SLOW,
-        () = evicted.cancelled() => return "too many unauthenticated connections",
-    }
-    std::future::pending().await
-}
-
-/// Waits until this node stops trusting an authenticated client, and returns the reason.
-async fn untrusted(
-    context: &ServerContext,
-    login: &SetOnce<ClientLogin>,
-    changes: Changes,
-) -> String {
-    let login = login.wait().await;
-    let why = tokio::select! {
-        why = context.trust.until_untrusted(changes, login) => why,
-        why = login.until_expired() => why,
-    };
-    format!("{}: {why}", login.principal.tenant_name())
 }

@@ -270,14 +270,10 @@ impl From<ChainRejection> for Error {
 }
 
 impl Verifier<dyn ClientCertVerifier> {
-    /// Returns whether a client's certificate chain, which was accepted at the time `since`, is
-    /// still trusted. This requires that none of its certificates is revoked, and that its CA is
-    /// still in the CA file. Expiry after `since` is ignored.
-    pub(crate) fn still_trusts(&self, all: &[CertificateDer<'_>], since: UnixTime) -> bool {
-        let Some((certificate, chain)) = all.split_first() else { return false };
-        !all.iter().filter_map(|one| CertFields::of(one)).any(|it| is_revoked(&self.revoked, &it))
-            && (self.is_listed(certificate, since).unwrap_or(true)
-                || self.check_chain(|_| true, certificate, chain, since).is_ok())
+    /// Checks that the certificates that a client has sent, its own first, would still be accepted.
+    pub(crate) fn verify_again(&self, all: &[CertificateDer<'_>]) -> Result<(), Error> {
+        let (certificate, chain) = all.split_first().ok_or(Error::NoCertificatesPresented)?;
+        self.verify_client_cert(certificate, chain, UnixTime::now()).map(drop)
     }
 
     /// Checks that a client's chain is valid at `time` and leads to a CA in the CA file. Only CAs

@@ -7,6 +7,7 @@
 use super::certificates::{self, connect, openssl};
 use super::{Server, all_keys, block_on, one_node, wait_until, with_timeout};
 use crate::permit;
+use paxos_ssh_server::etcd::client::Client;
 use paxos_ssh_server::etcd::messages::Done;
 use paxos_ssh_server::etcd::methods::Method;
 use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
@@ -266,5 +267,43 @@ fn revoking_a_certificate_or_removing_a_ca_closes_only_the_affected_connections(
             wait_until(change, async || !can_read(index).await).await;
             assert!(can_read(index + 1).await);
         }
+    });
+}
+
+#[test]
+fn a_connection_is_closed_when_a_certificate_of_its_chain_expires() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    certificates::make(&cluster, "good");
+    let sidecar = certificates::start_sidecar(&cluster, "client-ca=ca.pem", &[]);
+    block_on(wait_until_accepted(&cluster, &sidecar, "good"));
+    // `brief` expires itself, and `orphan` has an intermediate CA that expires.
+    let script = r#"printf 'serial=serial\npolicy=p\n[p]\ncommonName=supplied\n' >>ca.cnf
+        echo basicConstraints=CA:TRUE >signs; end=$(date -u -d '12 seconds' +%y%m%d%H%M%SZ)
+        sign_briefly() { openssl req $new -subj "/CN=$1" -keyout "$1.key" -out "$1.csr"
+            openssl_ca -batch -notext -create_serial -outdir . -enddate "$end" -extfile "$2" \
+                -in "$1.csr" -out "$1.pem"; }
+        sign_briefly brief v3; sign_briefly issuing signs
+        sign orphan issuing -extfile v3; cat issuing.pem >>orphan.pem"#;
+    openssl(&cluster, script);
+    block_on(async {
+        let open = async |name| {
+            let client = connect(&cluster, &sidecar.address, name).await.unwrap();
+            // A watch stream without requests stays open and silent.
+            let stream = client.open(Method::Watch.grpc_path(), futures::stream::pending());
+            let stream = with_timeout(stream).await.unwrap();
+            (client, stream)
+        };
+        let can_read =
+            async |client: &Client| client.call::<Done>(Method::Range, &all_keys()).await.is_ok();
+        let (good, _stream) = open("good").await;
+        let expiring = [open("brief").await, open("orphan").await];
+        for (client, mut stream) in expiring {
+            let end = with_timeout(stream.next::<Done>()).await;
+            assert_eq!(end.unwrap_err().code, UNAVAILABLE);
+            assert!(!can_read(&client).await);
+            assert!(!is_accepted(&cluster, &sidecar, "brief").await, "it was closed too early");
+        }
+        assert!(can_read(&good).await);
     });
 }

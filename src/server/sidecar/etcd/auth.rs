@@ -61,9 +61,13 @@ pub(super) trait IdentifyingListener: Listener {
     /// Whether a client may close its sending side and still receive the response.
     const MAY_HALF_CLOSE: bool = true;
 
-    /// Resolves when the client's certificate stops being trusted, for example because it was
-    /// revoked or its CA was removed. Expiry of the certificate does not resolve the future.
-    fn distrusted(&self, _stream: &Self::Stream) -> BoxFuture<'static, ()> {
+    /// Resolves when the client's certificate stops being trusted, for example because it has
+    /// expired or was revoked. Shortly before an expiry, the future cancels `drain`.
+    fn distrusted(
+        &self,
+        _stream: &Self::Stream,
+        _drain: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }
 

@@ -105,6 +105,8 @@ pub(super) struct Connection {
     /// Cancel this token to close the connection gracefully. Streaming calls, such as watches, are
     /// aborted, and other calls run to completion.
     pub(super) closing: CancellationToken,
+    /// Cancel this token to make the client send new calls on another connection.
+    draining: CancellationToken,
     /// Cancel this token to close the connection immediately.
     pub(super) abort: CancellationToken,
 }
@@ -139,7 +141,11 @@ impl Connection {
 
     /// Resolves when the connection must stop accepting calls.
     async fn must_close(&self) {
-        self.listener.etcd.drain.begun.run_until_cancelled(self.closing.cancelled()).await;
+        tokio::select! {
+            () = self.listener.etcd.drain.begun.cancelled() => {}
+            () = self.closing.cancelled() => {}
+            () = self.draining.cancelled() => {}
+        }
     }
 }
 
@@ -213,9 +219,10 @@ pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerSt
             calls: Mutex::default(),
 
             closing: CancellationToken::new(),
+            draining: CancellationToken::new(),
             abort: CancellationToken::new(),
         };
-        let distrusted = listener.distrusted(&stream);
+        let distrusted = listener.distrusted(&stream, connection.draining.clone());
         tokio::spawn(serve_connection(
             Peer::new(stream, L::HIDES_CLOSE),
             Arc::new(connection),

@@ -9,9 +9,10 @@ use crate::etcd::tls;
 use crate::etcd::x509::CertFields;
 use crate::telemetry::log::debug;
 use crate::telemetry::throttle::throttled;
+use crate::transport::pki::live::sleep_until_unix_time;
 use crate::transport::server::source_of;
 use futures::future::BoxFuture;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -21,12 +22,15 @@ use tokio::sync::{Mutex, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::pki_types::UnixTime;
+use tokio_rustls::rustls::pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 
 /// The time limit for completing a TLS handshake and handing the connection over to the server.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long before its certificate expires a client is asked to reconnect.
+const DRAIN_SECONDS: u64 = 5;
 
 /// A listener that yields connections after their TLS handshake has completed.
 pub(super) struct TlsListener {
@@ -106,20 +110,22 @@ impl Listener for TlsListener {
 impl IdentifyingListener for TlsListener {
     const MAY_HALF_CLOSE: bool = false;
 
-    fn distrusted(&self, stream: &Self::Stream) -> BoxFuture<'static, ()> {
+    fn distrusted(
+        &self,
+        stream: &Self::Stream,
+        drain: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
         let (socket, session) = stream.get_ref();
         let chain = session.peer_certificates().unwrap_or_default().to_vec();
-        let (mut trust, since, client) =
-            (self.trust.clone(), UnixTime::now(), socket.peer_addr().ok());
+        let client = socket.peer_addr().ok();
+        let trust = self.trust.clone();
         Box::pin(async move {
-            while trust.changed().await.is_ok() {
-                let clients = trust.borrow().clients.clone();
-                if clients.is_some_and(|it| !it.still_trusts(&chain, since)) {
-                    let why = "its certificate is revoked, or its CA is no longer trusted";
-                    return throttled!(warn, ?client, "closed a connection: {why}");
+            tokio::select! {
+                fault = until_refused(trust, &chain) => {
+                    throttled!(warn, ?client, "closed a connection: its certificate {fault}");
                 }
+                () = drain_before_expiry(chain.first(), drain) => {}
             }
-            std::future::pending().await
         })
     }
 
@@ -136,6 +142,45 @@ impl IdentifyingListener for TlsListener {
         }
         ClientInfo { name, has_certificate: certificate.is_some(), ..plain }
     }
+}
+
+/// Returns the Unix time from which a certificate counts as expired.
+fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
+    Some(CertFields::of(certificate)?.validity.end().saturating_add(1))
+}
+
+/// Verifies a client's `chain` again whenever the TLS files change or one of its certificates
+/// expires. Returns what is wrong with the client's certificate once it is refused.
+async fn until_refused(
+    mut trust: watch::Receiver<LoadedTls>,
+    chain: &[CertificateDer<'_>],
+) -> String {
+    let mut expiries: BTreeSet<u64> = chain.iter().filter_map(expiry).collect();
+    loop {
+        let next = expiries.first().copied().unwrap_or(u64::MAX);
+        tokio::select! {
+            Ok(()) = trust.changed() => {}
+            () = sleep_until_unix_time(next) => {
+                expiries.pop_first();
+            }
+        }
+        let clients = trust.borrow().clients.clone();
+        if let Some(Err(error)) = clients.map(|verifier| verifier.verify_again(chain)) {
+            return tls::fault(&error).unwrap_or_else(|| format!("is not accepted: {error}"));
+        }
+    }
+}
+
+/// Cancels `drain` shortly before the client's certificate expires. The client then reconnects with
+/// its renewed certificate while its calls in progress finish. Never returns.
+async fn drain_before_expiry(certificate: Option<&CertificateDer<'_>>, drain: CancellationToken) {
+    let start = certificate.and_then(expiry).map(|end| end.saturating_sub(DRAIN_SECONDS));
+    // A client that connects later has no renewed certificate, and would reconnect in a loop.
+    if let Some(start) = start.filter(|start| *start > UnixTime::now().as_secs()) {
+        sleep_until_unix_time(start).await;
+        drain.cancel();
+    }
+    std::future::pending().await
 }
 
 /// The maximum number of concurrent handshakes. These sockets and the established connections

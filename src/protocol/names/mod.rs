@@ -180,7 +180,10 @@ fn read_getent(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<
 fn addresses(text: &str, port: u16) -> Vec<SocketAddr> {
     let address = |line: &str| {
         let mut words = line.split_whitespace();
-        let ip = words.next().filter(|_| words.next() == Some("STREAM"))?;
+        let ip = words.next()?;
+        if words.next() != Some("STREAM") {
+            return None;
+        }
         // Parse as a `SocketAddr`, because an IPv6 address may have a scope id such as `%2`.
         format!("{ip}:{port}").parse().or_else(|_| format!("[{ip}]:{port}").parse()).ok()
     };

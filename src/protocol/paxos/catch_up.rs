@@ -159,7 +159,8 @@ impl<V: Value> Replica<V> {
         }
         let known = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
         let has_advanced = self.learner.chosen() > known;
-        let Some(source) = self.learner.behind().filter(|_| !planted!(NeverCatchesUp)) else {
+        let source = if planted!(NeverCatchesUp) { None } else { self.learner.behind() };
+        let Some(source) = source else {
             // No peer has reported a chosen slot that this node lacks.
             if self.learner.chosen() >= self.catch_up.requested {
                 self.catch_up.requested = Slot(0);
@@ -294,7 +295,7 @@ impl<V: Value> Replica<V> {
     /// already gone unanswered, it is sent to the next peer instead. The previous peer may be down,
     /// or unable to read the entries from disk even though it reports the highest chosen slot.
     pub(super) fn fetch(&mut self, source: NodeId, first: Slot, effects: &mut Effects<V>) {
-        let failed = self.catch_up.from.filter(|_| self.catch_up.requested == first);
+        let failed = if self.catch_up.requested == first { self.catch_up.from } else { None };
         let next = failed.and_then(|failed| {
             let after = self.log_peers().find(|id| *id > failed);
             after.or_else(|| self.log_peers().next())

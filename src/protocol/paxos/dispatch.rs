@@ -62,7 +62,7 @@ impl<V: Value> Replica<V> {
                     return Err(Offence::Malformed);
                 }
                 let is_usable = self.can_catch_up_with(from, first_unchosen);
-                if let Some(proposer) = self.proposer.as_mut().filter(|_| is_usable) {
+                if is_usable && let Some(proposer) = self.proposer.as_mut() {
                     let voter = (from, generation);
                     proposer.on_promise(voter, ballot, first_unchosen, votes, (part, parts));
                 }
@@ -269,7 +269,8 @@ impl<V: Value> Replica<V> {
         {
             if acceptor.on_prepare(from, ballot, first, first_unchosen, &mut out) {
                 self.promised_at = out.effects.end();
-                self.promising = Some((ballot, from)).filter(|_| self.promised_at > self.durable);
+                self.promising =
+                    if self.promised_at > self.durable { Some((ballot, from)) } else { None };
                 if from != self.id && self.election.leader().is_none() {
                     self.election.yield_to_candidate();
                 }
@@ -326,8 +327,11 @@ impl<V: Value> Replica<V> {
         effects: &mut Effects<V>,
     ) -> Result<(), Offence> {
         let window = self.configurations.window();
+        if first.0 == 0 || entries.is_empty() {
+            return Err(Offence::Malformed);
+        }
         let last = first.0.checked_add(entries.len() as u64).map(|end| end.saturating_sub(1));
-        let Some(last) = last.filter(|_| first.0 > 0 && !entries.is_empty()) else {
+        let Some(last) = last else {
             return Err(Offence::Malformed);
         };
         if last > chosen.0.saturating_add(window) || last == u64::MAX {
@@ -345,7 +349,7 @@ impl<V: Value> Replica<V> {
         let may_count = self.may_vote_count(first, Slot(last));
         let learners = self.vote_counters(from, Slot(last));
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
-        if let Some(acceptor) = self.acceptor.as_mut().filter(|_| may_count) {
+        if may_count && let Some(acceptor) = self.acceptor.as_mut() {
             let batch = ProposedBatch { ballot, first, entries };
             let accepted = acceptor.on_accept(learners, &batch, known, window, &mut out)?;
             if planted!(FollowerVoteBeforeDurable)

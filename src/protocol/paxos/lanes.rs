@@ -221,7 +221,9 @@ impl Lanes {
     /// the direct link. A reconnect does not prove that the link works: it also succeeds on a link
     /// that drops large packets.
     pub(super) fn linked(&mut self, peer: NodeId) {
-        if let Some(it) = self.peers.get_mut(&peer).filter(|_| self.detour.is_none()) {
+        if self.detour.is_none()
+            && let Some(it) = self.peers.get_mut(&peer)
+        {
             (it.bulk.waited, it.consensus.waited, it.heartbeats.waited) = (0, 0, 0);
         }
     }

@@ -179,8 +179,10 @@ impl<V: Value> Replica<V> {
             self.transfer_backoff.left -= 1;
             return;
         }
-        let is_in_progress = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
-        let Some(successor) = self.successor().filter(|_| !is_in_progress) else { return };
+        if self.proposer.as_ref().is_some_and(Proposer::is_transferring) {
+            return;
+        }
+        let Some(successor) = self.successor() else { return };
         // If the transfer is refused, keep leading: a leader with a slow disk is better than none.
         if self.transfer_leadership(successor, effects).is_ok() {
             let wait = self.election.timing().election * BACKOFF_ELECTIONS;

@@ -59,7 +59,9 @@ impl<V: Value> Replica<V> {
         };
         self.learner.on_report(from, chosen);
         // The sender can reach a leader, so it could relay this node's requests.
-        if let Some(ballot) = hears.filter(|_| from != self.id) {
+        if from != self.id
+            && let Some(ballot) = hears
+        {
             let is_poor = self.election.relay().is_some_and(|(it, _)| !self.is_good_relay(it));
             self.election.offer_relay(from, ballot, is_poor && self.is_good_relay(from));
         }

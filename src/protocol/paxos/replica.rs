@@ -145,7 +145,7 @@ impl<V: Value> Replica<V> {
         let proposer = configurations.from(first).find_map(proposes);
         // Create the acceptor even if no configuration lists this node as an acceptor. That is
         // safe, because a node that receives a vote checks it against the configuration.
-        let generation = recovered.generation.filter(|_| !recovered.fenced);
+        let generation = if recovered.fenced { None } else { recovered.generation };
         let highest = recovered.promised;
         let mut replica = Replica {
             id: start.id,

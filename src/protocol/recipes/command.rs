@@ -259,7 +259,8 @@ async fn watch(
     let (mut left, mut is_initial) = (plan.limit.unwrap_or(u64::MAX), plan.initial);
     // Include the cluster ID in the first line. A client that later resumes the watch can compare
     // IDs to detect that the cluster was replaced, for example by a restore.
-    let mut cluster_id = cluster.cluster_id().filter(|_| plan.progress).map(|id| id.to_string());
+    let mut cluster_id =
+        if plan.progress { cluster.cluster_id().map(|id| id.to_string()) } else { None };
     let mut outage = None;
     let mut delivered = None;
     while left > 0 {
@@ -296,7 +297,11 @@ async fn watch(
         left = left.saturating_sub(events.len() as u64);
         // A progress line is needed only if no event of this batch carried a revision to resume at.
         let is_news = events.is_empty() || is_initial;
-        if let Some(revision) = reached.filter(|_| plan.progress && is_news && left > 0) {
+        if plan.progress
+            && is_news
+            && left > 0
+            && let Some(revision) = reached
+        {
             write_progress(&mut out, style, revision, cluster_id.take(), outage.as_deref());
         }
         is_initial &= reached.is_none();
@@ -420,7 +425,7 @@ async fn export(
         }
     }
     console.print(Bytes::from_static(EXPORT_END)).await;
-    if let Some(hint) = no_match_hint(prefix).filter(|_| is_empty) {
+    if is_empty && let Some(hint) = no_match_hint(prefix) {
         cluster.notify(&hint).await;
     }
     Ok(())

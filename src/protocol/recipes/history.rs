@@ -54,7 +54,7 @@ impl Listing {
         self.more = found.changes.len() as u64 > self.left;
         found.changes.truncate(usize::try_from(self.left).unwrap_or(usize::MAX));
         self.left -= found.changes.len() as u64;
-        self.query = query.after(&found).filter(|_| !self.more);
+        self.query = if self.more { None } else { query.after(&found) };
         Ok((found, self.query.is_none()))
     }
 }

@@ -83,8 +83,10 @@ pub(super) async fn run(
         return Err(Failure::usage(message, "add --save FILE"));
     }
     // Several transactions are not atomic, so check all permissions before the first write.
-    for part in parts.iter().filter(|_| parts.len() > 1) {
-        check_permissions(cluster, part).await?;
+    if parts.len() > 1 {
+        for part in &parts {
+            check_permissions(cluster, part).await?;
+        }
     }
     if let Some(path) = &plan.save {
         // Save the values that the undo will restore. Also include the keys that already have those
@@ -121,8 +123,11 @@ async fn read(
     }
     match plan.goal {
         Goal::Revision(revision) if undo.steps().is_empty() => {
-            let under = Some(format!(" under \"{}\"", printable(&plan.prefix)));
-            let under = under.filter(|_| !plan.prefix.is_empty()).unwrap_or_default();
+            let under = if plan.prefix.is_empty() {
+                String::new()
+            } else {
+                format!(" under \"{}\"", printable(&plan.prefix))
+            };
             let message = format!("revision {revision} changed no keys{under}");
             let prefix = one_line(&String::from_utf8_lossy(&join([&plan.prefix[..]])));
             let hint = paxos_hint!("{} lists the revisions", "history --prefix {prefix}");

@@ -397,8 +397,10 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
 
     /// Returns the item that `change` replaced, unless the response is full.
     fn replaced(&mut self, change: &KeyChange) -> Option<Item> {
-        let item =
-            Item::of_shared(&change.key, change.before.as_ref().filter(|_| self.budget > 0)?);
+        if self.budget == 0 {
+            return None;
+        }
+        let item = Item::of_shared(&change.key, change.before.as_ref()?);
         self.budget = self.budget.saturating_sub(item.bytes());
         Some(item)
     }
@@ -410,8 +412,12 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
     ) -> Result<OpResult, Refusal> {
         Ok(match operation {
             Op::Put { key, previous, .. } => {
-                let change = self.now.step(|change| *change.key == **key).filter(|_| *previous);
-                OpResult::Put { previous: change.and_then(|change| self.replaced(change)) }
+                let change = self.now.step(|change| *change.key == **key);
+                let previous = match change {
+                    Some(change) if *previous => self.replaced(change),
+                    _ => None,
+                };
+                OpResult::Put { previous }
             }
             Op::Delete { keys, previous } => {
                 let (mut count, mut items) = (0, Vec::new());

@@ -83,7 +83,7 @@ impl Event {
         Event {
             revision: change.revision,
             item: change.after.as_ref().map(item),
-            previous: change.before.as_ref().filter(|_| previous).map(item),
+            previous: if previous { change.before.as_ref().map(item) } else { None },
             user: Arc::clone(&change.user),
             key,
         }

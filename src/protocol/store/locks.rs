@@ -257,8 +257,13 @@ impl Contender {
         // The first create revision seen becomes the token.
         self.token = self.token.or(own.map(|own| own.create_revision));
         let Some(own) = own.filter(|own| self.owns(own)) else {
-            let is_first = keys.len() == 0 && planted!(LockWithoutOwnKey);
-            return self.token.filter(|_| is_first).map_or(Standing::Gone, Standing::Holds);
+            if planted!(LockWithoutOwnKey)
+                && keys.len() == 0
+                && let Some(token) = self.token
+            {
+                return Standing::Holds(token);
+            }
+            return Standing::Gone;
         };
         let is_ahead = |item: &&Item| {
             is_candidate(self.name(), item) && queue_position(item) < queue_position(own)

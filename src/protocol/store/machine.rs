@@ -484,8 +484,10 @@ impl<E: Engine> Store<E> {
         let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
         // Compact before applying the slot, so that watches can still read this slot's changes.
-        let limit = self.history_limit.filter(|_| !planted!(HistoryUnbounded));
-        if let Some(first) = limit.and_then(|limit| self.history.first_within(limit.bytes)) {
+        if !planted!(HistoryUnbounded)
+            && let Some(limit) = self.history_limit
+            && let Some(first) = self.history.first_within(limit.bytes)
+        {
             self.history.compact(first, self.meta.revision);
         }
         let sums = (self.meta, self.leases, self.history.oldest());
@@ -519,10 +521,13 @@ impl<E: Engine> Store<E> {
             writer.apply_upkeep(upkeep);
         }
         writer.expire_leases();
-        if let Some(renewal) = contents.renewal.as_ref().filter(|_| counts) {
+        if counts && let Some(renewal) = contents.renewal.as_ref() {
             writer.renew(&renewal.leases);
         }
-        let result = command.filter(|_| counts).map(|it| writer.run(slot, it, contents.sent_after));
+        let result = match command {
+            Some(command) if counts => Some(writer.run(slot, command, contents.sent_after)),
+            _ => None,
+        };
         self.work += 1 + writer.work();
         let (sums, edits) = writer.finish();
         if let Some(Upkeep::HistoryLimit(_)) = upkeep {

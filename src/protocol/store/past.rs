@@ -86,9 +86,13 @@ impl<'a, S: ReadEngine> Past<'a, S> {
             end = selection.is_complete().then(|| key.to_vec());
             proceed && end.is_none()
         });
-        for change in self.later(read).filter(|_| !planted!(PastShowsOnlyUnchanged)) {
+        for change in self.later(read) {
+            if planted!(PastShowsOnlyUnchanged) {
+                break;
+            }
             let is_before_end = end.as_ref().is_none_or(|end| *change.key < **end);
-            if let Some(row) = self.replaced(change).filter(|_| is_before_end)
+            if is_before_end
+                && let Some(row) = self.replaced(change)
                 && self.meter.allows(selection.work_of(&change.key, row))
             {
                 selection.offer(&change.key, row);

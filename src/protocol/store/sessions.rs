@@ -143,7 +143,10 @@ impl ClientSequence {
     /// `None` if `cluster_version` does not support client sessions.
     #[inline]
     pub fn of(scoped_id: &str, cluster_version: u16) -> Option<ClientSequence> {
-        let (_, id) = scoped_id.split_once('\n').filter(|_| cluster_version >= HISTORY_VERSION)?;
+        if cluster_version < HISTORY_VERSION {
+            return None;
+        }
+        let (_, id) = scoped_id.split_once('\n')?;
         ClientSequence::parse(id)
     }
 }

@@ -38,7 +38,8 @@ impl Tenant {
     /// only for display, so it is ignored for them.
     pub fn of(user: &Arc<str>, login: Option<&LoginName>) -> Tenant {
         let is_on_host = **user == *LOCAL || user.starts_with(ACCOUNT);
-        Tenant { certificate: Arc::clone(user), user: login.filter(|_| !is_on_host).cloned() }
+        let login = if is_on_host { None } else { login.cloned() };
+        Tenant { certificate: Arc::clone(user), user: login }
     }
 
     /// Builds a tenant from the two names stored in a row or a message.

@@ -17,10 +17,12 @@ pub const FRAME_BYTES_MAX: usize = 16 << 20;
 /// Fails on an I/O error, or if the encoded value is larger than [`FRAME_BYTES_MAX`].
 pub fn write_frame(to: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
     let body = rmp_serde::to_vec_named(value).map_err(io::Error::other)?;
-    let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= FRAME_BYTES_MAX);
-    let Some(length) = length else {
-        let message = format!("{} bytes do not fit into a frame", body.len());
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+    let length = match u32::try_from(body.len()) {
+        Ok(length) if body.len() <= FRAME_BYTES_MAX => length,
+        _ => {
+            let message = format!("{} bytes do not fit into a frame", body.len());
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+        }
     };
     to.write_all(&length.to_be_bytes())?;
     to.write_all(&body)?;

@@ -57,8 +57,10 @@ impl<V: Value> Replica<V> {
         token: u64,
         ballot: Ballot,
     ) -> Option<Statement<V>> {
-        let generation =
-            self.as_confirmer().filter(|_| self.has_direct_reads && token < READ_REQUEST_BIT)?;
+        if !self.has_direct_reads || token >= READ_REQUEST_BIT {
+            return None;
+        }
+        let generation = self.as_confirmer()?;
         Some(Statement::HeartbeatAck {
             ballot,
             round: token | READ_REQUEST_BIT,

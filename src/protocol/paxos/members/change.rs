@@ -375,8 +375,12 @@ impl MemberChange {
                     return Err(ChangeError::LacksRoles(member.name.clone(), *to));
                 }
                 roles.learner &= to.learner;
-                roles.acceptor = roles.acceptor.filter(|_| to.acceptor);
-                roles.proposer = roles.proposer.filter(|_| to.proposer);
+                if !to.acceptor {
+                    roles.acceptor = None;
+                }
+                if !to.proposer {
+                    roles.proposer = None;
+                }
             }
             MemberChange::Replace { .. } if roles.acceptor.is_none() => {
                 return Err(ChangeError::NoAcceptor(member.name.clone()));

@@ -252,8 +252,11 @@ impl<V: Value> Proposer<V> {
             self.queue.drop_late(out);
             let window_end = Slot(chosen.0.saturating_add(configurations.window()));
             // `last` is set while a membership change is pending. The ballot is valid up to it.
-            let last = configurations.last_slot_of(leading.configuration);
-            let last = last.filter(|_| !planted!(PhaseOneOnce));
+            let last = if planted!(PhaseOneOnce) {
+                None
+            } else {
+                configurations.last_slot_of(leading.configuration)
+            };
             let end = last.map_or(window_end, |last| last.min(window_end));
             let space = end.0.saturating_sub(leading.next.previous().0);
             let has_own = !leading.recovered.is_empty() || !leading.own.is_empty();
@@ -263,9 +266,12 @@ impl<V: Value> Proposer<V> {
             let is_due = has_own || is_behind_values || self.queue.holds(BATCH_THRESHOLD);
             let may_wait = !is_due && last.is_none();
             let waits = self.low_latency && may_wait && !leading.batches.is_empty();
+            if space == 0 || waits {
+                return;
+            }
             let capacity =
                 leading.free_capacity(high_latency && !self.low_latency, self.queue.now());
-            let Some(capacity) = capacity.filter(|_| space > 0 && !waits) else { return };
+            let Some(capacity) = capacity else { return };
             let space = usize::try_from(space).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
             let (entries, commands) = match capacity {
                 Capacity::Any => self.next_batch(space, stamps, last.is_some(), out),

@@ -147,8 +147,10 @@ impl<V: Value> CommandQueue<V> {
         if ticks.is_none() && command.is_repeated() && self.merge(&command) {
             return;
         }
-        let request = command.request().filter(|_| !planted!(ForwardedTwiceAtOnce));
-        if request.is_some_and(|request| !self.held.insert(request)) {
+        if !planted!(ForwardedTwiceAtOnce)
+            && let Some(request) = command.request()
+            && !self.held.insert(request)
+        {
             return;
         }
         self.bytes += weight;
@@ -239,10 +241,13 @@ impl<V: Value> CommandQueue<V> {
     /// could raise `time_needed` above every client's timeout. All later commands would be dropped
     /// as late, so there would never be another batch to lower `time_needed` again.
     fn timeliness(&self, waiting: &QueuedCommand<V>) -> Timeliness {
-        let ticks = waiting.ticks.filter(|_| !planted!(LateCommandsProposed));
-        let Some((arrival, deadline)) = ticks.filter(|(arrival, _)| *arrival < self.now) else {
+        if planted!(LateCommandsProposed) {
             return Timeliness::InTime;
-        };
+        }
+        let Some((arrival, deadline)) = waiting.ticks else { return Timeliness::InTime };
+        if arrival >= self.now {
+            return Timeliness::InTime;
+        }
         let may_be_overtaken = self.is_overloaded && waiting.is_ordinary();
         if deadline < self.now + self.time_needed() {
             Timeliness::Late

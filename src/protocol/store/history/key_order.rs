@@ -57,12 +57,14 @@ impl KeyOrder {
     /// Drops the compacted blocks, and returns the sequence number of the oldest change.
     fn sync_with(&mut self, history: &History) -> usize {
         let (revision, number) = self.anchor;
-        let oldest = number.checked_sub(history.index_of(revision));
-        // If the anchor itself has been compacted, the numbering is lost, so start again at 0.
-        let oldest = oldest.filter(|_| revision >= history.first()).unwrap_or_else(|| {
-            self.blocks.clear();
-            0
-        });
+        let oldest = match number.checked_sub(history.index_of(revision)) {
+            Some(oldest) if revision >= history.first() => oldest,
+            // The anchor itself has been compacted, so the numbering is lost. Start again at 0.
+            _ => {
+                self.blocks.clear();
+                0
+            }
+        };
         let newest = history.get(history.len().saturating_sub(1)).map_or(0, |it| it.revision);
         self.anchor = (newest, oldest + history.index_of(newest));
         self.blocks.retain(|start, _| start + BLOCK_CHANGES > oldest);

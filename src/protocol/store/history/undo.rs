@@ -234,13 +234,13 @@ impl Part {
                 ..RangeRead::new(KeyRange::Key(key.clone()))
             })
         };
+        let compares = if planted!(UndoWithoutCompare) {
+            Vec::new()
+        } else {
+            self.0.iter().map(compare).collect()
+        };
         Txn {
-            compares: self
-                .0
-                .iter()
-                .filter(|_| !planted!(UndoWithoutCompare))
-                .map(compare)
-                .collect(),
+            compares,
             then: self.0.iter().map(write).collect(),
             otherwise: self.0.iter().map(read).collect(),
         }

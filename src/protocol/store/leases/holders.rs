@@ -252,8 +252,8 @@ pub(in crate::store) fn visible_holder(
     Some(LeaseHolder {
         age_seconds: now.0.saturating_sub(granted.0) / SECOND,
         user: is_named.then_some(user),
-        login: login.filter(|_| is_named),
-        note: note(rows, id).filter(|_| is_named).map(|note| text(&note)),
+        login: if is_named { login } else { None },
+        note: if is_named { note(rows, id).map(|note| text(&note)) } else { None },
     })
 }
 

@@ -431,7 +431,8 @@ impl<E: Engine> Writer<'_, E> {
             return;
         }
         let holder = self.requester();
-        let login = holder.tenant().user.filter(|_| self.meta.cluster_version >= TENANTS_VERSION);
+        let login =
+            if self.meta.cluster_version >= TENANTS_VERSION { holder.tenant().user } else { None };
         let row = holders::encode(&holder, login.as_ref(), granted, for_key);
         self.put(Space::Meta, &row_key(HOLDER, id, &[]), &row);
         if let Some(charge) = holders::charge(&row, note) {
@@ -497,7 +498,9 @@ impl<E: Engine> Writer<'_, E> {
         if from == to {
             return;
         }
-        if let Some(id) = from.filter(|_| !planted!(KeyStaysAttached)) {
+        if !planted!(KeyStaysAttached)
+            && let Some(id) = from
+        {
             self.delete(Space::Meta, &row_key(ATTACHED, id, key));
             // Let `remove_emptied_leases` check the lease. It needs the holder's row, which earlier
             // versions do not write.

@@ -92,7 +92,8 @@ impl PrefixTotals {
             *self = PrefixTotals { prefixes, totals, complete: 0 };
         }
         let mut counted = 0;
-        while let Some(total) = self.totals.get_mut(self.complete).filter(|_| counted <= STEP_ROWS)
+        while counted <= STEP_ROWS
+            && let Some(total) = self.totals.get_mut(self.complete)
         {
             let Some(from) = total.resume_at.take() else {
                 self.complete += 1;

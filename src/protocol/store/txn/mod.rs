@@ -237,8 +237,10 @@ impl<'a> Writes<'a> {
     fn add(&mut self, next: Writes<'a>) -> Result<(), TxnError> {
         let mut puts = next.puts.iter().copied();
         let twice = puts.find(|key| self.puts.contains(key) || self.deletes(key)).or_else(|| {
-            let mut deletes = next.deletes.iter().filter(|_| !self.puts.is_empty());
-            deletes.find_map(|(start, end)| self.put_within(start, end.as_deref()))
+            if self.puts.is_empty() {
+                return None;
+            }
+            next.deletes.iter().find_map(|(start, end)| self.put_within(start, end.as_deref()))
         });
         self.join(next);
         twice.map_or(Ok(()), |key| Err(TxnError::ChangedTwice(key.clone())))

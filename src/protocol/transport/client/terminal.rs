@@ -120,8 +120,11 @@ impl TerminalLogin {
             }
             return Progress::Finished;
         }
+        if self.is_owner {
+            return Progress::Running;
+        }
         // If a background login has been stopped by a signal, it has tried to prompt.
-        let Some(pid) = self.process.filter(|_| !self.is_owner) else { return Progress::Running };
+        let Some(pid) = self.process else { return Progress::Running };
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         if !matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_))) {
             return Progress::Running;

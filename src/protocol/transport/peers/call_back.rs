@@ -138,8 +138,9 @@ impl Caller {
         let call_backs = Arc::clone(&self.call_backs);
         let permit = Arc::clone(&self.unfinished).try_acquire_owned();
         // Ignore the ticket if too many call-backs are pending, or the setting `dials_out` is off.
-        let Some(unfinished) = permit.ok().filter(|_| *call_backs.dials_out.borrow()) else {
-            return debug!(%peer, "ignoring a call-back request");
+        let unfinished = match permit {
+            Ok(permit) if *call_backs.dials_out.borrow() => permit,
+            _ => return debug!(%peer, "ignoring a call-back request"),
         };
         let call = async move {
             let mut stream = tokio::time::timeout(limit, TcpStream::connect(peer)).await??;

@@ -105,7 +105,9 @@ impl Link {
         context: &ServerContext,
     ) -> Result<(), String> {
         context.counters.bytes_received.add(data.len() as u64);
-        if let Some(lane @ (Lane::Bulk | Lane::Snapshots)) = self.lane.filter(|_| self.greeted) {
+        if self.greeted
+            && let Some(lane @ (Lane::Bulk | Lane::Snapshots)) = self.lane
+        {
             context.peers.bulk_arrived(self.from, lane, data.len());
         }
         while let Some(frame) = self.decoder.next(&mut data).map_err(|e| e.to_string())? {
@@ -156,7 +158,9 @@ impl Link {
         self.is_ignored =
             presence.is_fenced && processes.is_linked_to_other(self.from, presence.incarnation);
         // A clone of the peer may have overwritten this link's offer, so record it again.
-        if let Some(offer) = self.last_offer.as_ref().filter(|_| !presence.is_fenced) {
+        if !presence.is_fenced
+            && let Some(offer) = self.last_offer.as_ref()
+        {
             intake.restore(offer);
         }
         let response = encode_presence(&processes.presence(self.from, presence.clock));

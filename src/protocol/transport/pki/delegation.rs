@@ -23,7 +23,8 @@ pub struct Delegation {
 
 impl Delegation {
     pub fn new(user: &str, rights: Rights) -> Result<Delegation, String> {
-        let user = LoginName::new(user.as_bytes()).filter(|_| !user.contains(char::is_control));
+        let user =
+            if user.contains(char::is_control) { None } else { LoginName::new(user.as_bytes()) };
         let user = user.ok_or("a name must be 1 to 64 bytes long, without control characters")?;
         if rights.to_string().len() > PERMISSIONS_BYTES_MAX {
             return Err(format!("a user's permissions must fit in {PERMISSIONS_BYTES_MAX} bytes"));

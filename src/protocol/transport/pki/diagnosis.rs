@@ -172,9 +172,12 @@ fn revoked_by(trust: &Trust, certificate: &Certificate) -> Option<String> {
     };
     let prints = [certificate.public_key(), certificate.signature_key()]
         .map(|key| key.fingerprint(HashAlg::Sha256).to_string());
-    let issue = bundle.revokes_certificate(role, certificate);
     // Revocations by serial, key ID or name do not apply to a certificate from an external CA.
-    let issue = issue.filter(|_| trust.user_ca_of(certificate).is_none());
+    let issue = if trust.user_ca_of(certificate).is_some() {
+        None
+    } else {
+        bundle.revokes_certificate(role, certificate)
+    };
     let line = issue.or_else(|| prints.iter().find_map(|print| bundle.revokes_key(print)));
     line.map(ToString::to_string)
 }

@@ -260,6 +260,9 @@ impl Rights {
 
     /// Returns the key ranges for which `access` is granted, or `None` for all keys.
     fn ranges(&self, access: Access) -> Option<Vec<KeyRange>> {
+        if self.admin {
+            return None;
+        }
         let mut ranges = Vec::new();
         for grant in self.grants.iter().filter(|grant| grant.access >= access) {
             let prefix = grant.prefix.as_ref()?;
@@ -269,7 +272,7 @@ impl Rights {
                 ranges.push(KeyRange::prefix(prefix));
             }
         }
-        Some(ranges).filter(|_| !self.admin)
+        Some(ranges)
     }
 
     /// Returns the granted prefixes under which every key is readable.

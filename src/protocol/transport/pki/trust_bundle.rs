@@ -465,10 +465,10 @@ fn parse(text: &str) -> Result<Bundle, BundleError> {
     }
     let (_, cluster) = field("cluster")?;
     let (number, id) = field("cluster-id")?;
-    let id = u128::from_str_radix(id, 16)
-        .ok()
-        .filter(|_| id.len() == 32)
-        .ok_or_else(|| malformed(number, "the cluster id must be 32 hexadecimal digits"))?;
+    let id = match u128::from_str_radix(id, 16) {
+        Ok(parsed) if id.len() == 32 => parsed,
+        _ => return Err(malformed(number, "the cluster id must be 32 hexadecimal digits")),
+    };
     let (number, epoch) = field("epoch")?;
     let epoch = epoch
         .parse()

@@ -76,7 +76,10 @@ impl OpenSessions {
     /// connection once this returns.
     pub(super) async fn dismiss(&self, why: &str) {
         let views = self.close();
-        let Some(handle) = self.lock().handle.take().filter(|_| !views.is_empty()) else { return };
+        let Some(handle) = self.lock().handle.take() else { return };
+        if views.is_empty() {
+            return;
+        }
         let message = format!("this node no longer trusts your key: {why}");
         let failure = Failure::new(Code::Denied, message, "ask the operator for a new key");
         let reason = super::terminal::to_screen(render_failure(&failure, Format::Table));

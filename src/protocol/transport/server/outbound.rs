@@ -67,7 +67,7 @@ pub(super) async fn write_output(
             written += length;
             // A direct write would disturb the reserve's probes, so hold the shortcut meanwhile.
             let is_probing = reserve.as_ref().is_some_and(WindowReserve::is_probing);
-            if let Some(shortcut) = shortcut.filter(|_| !is_probing) {
+            if !is_probing && let Some(shortcut) = shortcut {
                 shortcut.release(std::mem::take(&mut written));
             }
             next = match after {

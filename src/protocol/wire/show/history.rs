@@ -92,7 +92,9 @@ impl HistoryTable {
     /// Formats and removes the finished rows.
     pub(crate) fn take(&mut self) -> String {
         // Put the header before the first row of the first page.
-        if let Some(columns) = self.rows.first().map(Vec::len).filter(|_| self.widths.is_empty()) {
+        if self.widths.is_empty()
+            && let Some(columns) = self.rows.first().map(Vec::len)
+        {
             self.rows.insert(0, HEAD[..columns].iter().map(|&name| name.to_owned()).collect());
             self.widths = vec![0; columns];
         }

@@ -320,7 +320,9 @@ pub(super) fn parse_lease_verb(args: &Arguments<'_>) -> Result<RequestOrRecipe, 
         ));
     }
     let of_prune = ["--yes", "--user", "--with-keys"].into_iter().find(|flag| args.has(flag));
-    if let Some(flag) = of_prune.filter(|_| word != b"prune") {
+    if word != b"prune"
+        && let Some(flag) = of_prune
+    {
         return Err(Failure::usage(format!("{flag} applies only to lease prune"), "leave it out"));
     }
     let of_grant = ["--note", "--id", "--lock", "--holders", "--value"];
@@ -539,7 +541,9 @@ pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
     };
     // `--client-certs` requires both of these flags.
     let lacking = ["--dry-run", "--cacert"].into_iter().find(|flag| !args.has(flag));
-    if let Some(flag) = lacking.filter(|_| args.has("--client-certs")) {
+    if args.has("--client-certs")
+        && let Some(flag) = lacking
+    {
         return Err(missing_flag("--client-certs", flag));
     }
     if args.has("--add") && operand(args, 0).is_empty() {

@@ -221,7 +221,7 @@ impl<B: Backend> Executor<B> {
         let status = self.backend().status();
         let is_admin = matches!(access.caller().visibility(), Visibility::Admin);
         let mut users = self.backend().access_report();
-        if let Some(users) = users.as_mut().filter(|_| is_admin) {
+        if is_admin && let Some(users) = users.as_mut() {
             users.sidecars.extend(connected(SIDECAR_PREFIX));
         }
         CommandResult::Status(Box::new(StatusReport {

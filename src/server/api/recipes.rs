@@ -90,7 +90,9 @@ impl<B: Backend> KvClient for RecipeClient<'_, B> {
                 _ => self.executor.request(self.access, request.into(), deadline).await?,
             };
             let size = Size::of(&response);
-            if let Some(output) = self.output.filter(|_| size.is_large()) {
+            if size.is_large()
+                && let Some(output) = self.output
+            {
                 // Wait until the client's memory budget has room for the response. Release the
                 // reservation immediately, because the rendered response is counted against the
                 // same budget when it is printed.

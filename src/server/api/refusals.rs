@@ -34,7 +34,9 @@ impl RequestSummary {
         if let Request::ShowLease { id, .. } = request {
             lease = Some(*id);
         }
-        let lease = lease.filter(|_| !has_several);
+        if has_several {
+            lease = None;
+        }
         RequestSummary {
             key: facts.key.clone(),
             kind: facts.kind,

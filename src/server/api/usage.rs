@@ -26,7 +26,8 @@ fn listed_bytes(usage: &Usage, prefix: &Bytes) -> Option<u64> {
     // `app/xy`, so it cannot be used here. A group needs a non-empty name, so `app//` is a single
     // key too.
     let is_group = prefix.ends_with(b"/") && prefix.len() > usage.total.name.len() + 1;
-    let mut rows = usage.parts.iter().filter(|_| is_group).chain([&usage.total]);
+    let parts = if is_group { usage.parts.as_slice() } else { &[] };
+    let mut rows = parts.iter().chain([&usage.total]);
     rows.find(|row| row.name == *prefix).map(|row| row.bytes)
 }
 

@@ -418,7 +418,10 @@ pub(super) fn number(text: &str) -> Option<u64> {
     }
     let is_exponential =
         text.contains(['e', 'E']) && text.starts_with(|c: char| c.is_ascii_digit());
-    let number: f64 = text.parse().ok().filter(|_| is_exponential)?;
+    if !is_exponential {
+        return None;
+    }
+    let number: f64 = text.parse().ok()?;
     // Above 2⁵³, an `f64` cannot represent every integer exactly.
     (number.fract() == 0.0 && number < 9e15).then_some(number as u64)
 }

@@ -99,9 +99,9 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Resu
     // `Err` with those settings. The node then waits to be added, instead of exiting.
     let start = match SettingsReloader::open(config, log) {
         Ok(live) => Ok(live),
-        Err(error) => match pod::hostless_settings(config).filter(|_| waits_for_keys) {
-            Some(hostless) => Err(hostless),
-            None => return Err(in_pod(settings_failure(&error), true)),
+        Err(error) => match pod::hostless_settings(config) {
+            Some(hostless) if waits_for_keys => Err(hostless),
+            _ => return Err(in_pod(settings_failure(&error), true)),
         },
     };
     let threads = Threads::start()

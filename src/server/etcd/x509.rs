@@ -91,7 +91,10 @@ fn common_name(subject: AnyRef<'_>) -> Option<&str> {
         [kind, name] if kind.value() == COMMON_NAME => Some(name),
         _ => None,
     })?;
-    str::from_utf8(name.value()).ok().filter(|_| name.tag() != Tag::BmpString)
+    if name.tag() == Tag::BmpString {
+        return None;
+    }
+    str::from_utf8(name.value()).ok()
 }
 
 fn extensions(field: AnyRef<'_>) -> Option<Vec<Extension<'_>>> {

@@ -182,7 +182,8 @@ pub(super) fn is_cached(headers: Headers<'_>, key: &[u8], revision: u64) -> Resu
 /// a single key.
 pub(super) fn check_untagged(headers: Headers<'_>, is_read: bool) -> Result<(), Failure> {
     // A read ignores `If-None-Match`, because there is no cached ETag that it could match.
-    let headers = Headers { if_none_match: headers.if_none_match.filter(|_| !is_read), ..headers };
+    let if_none_match = if is_read { None } else { headers.if_none_match };
+    let headers = Headers { if_none_match, ..headers };
     match Revisions::for_write(headers)? {
         None | Some(Revisions::Except(_)) => Ok(()),
         Some(Revisions::Only(_)) => Err(Failure::new(

@@ -259,9 +259,9 @@ impl Http {
             Recipe::Take(plan, _) => plan.wait == Some(Duration::ZERO),
             other => matches!(other, Recipe::Import { .. } | Recipe::Show { .. }),
         };
-        let _permit = match request.extensions().get::<Arc<WaitPermits>>().filter(|_| !is_short) {
-            Some(waits) => Some(waits.enter(&Tenant::default()).await?),
-            None => None,
+        let _permit = match request.extensions().get::<Arc<WaitPermits>>() {
+            Some(waits) if !is_short => Some(waits.enter(&Tenant::default()).await?),
+            _ => None,
         };
         let (cluster, limiter) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
         let context =

@@ -204,7 +204,9 @@ impl Metrics {
         let (gauge, mut logged) = (self.etcd_reloads.get_or_create_owned(&[("file", file)]), None);
         move |fault| {
             gauge.set(fault.is_none().into());
-            if let Some(reason) = fault.as_ref().filter(|_| logged != fault) {
+            if logged != fault
+                && let Some(reason) = &fault
+            {
                 warn!("{reason}; {consequence}");
             }
             logged = fault;

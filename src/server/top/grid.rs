@@ -60,7 +60,10 @@ impl Grid<'_> {
             let cells = self.rows.iter().chain([&head]).map(|row| row[column].width());
             let (widest, is_last) = (cells.max().unwrap_or(0), column + 1 == head.len());
             let usual = if is_last { left } else { COLUMN_MAX.min(left * 2 / 3) };
-            let width = widest.min(self.first_max.filter(|_| column == 0).unwrap_or(usual));
+            let width = match self.first_max {
+                Some(first_max) if column == 0 => widest.min(first_max),
+                _ => widest.min(usual),
+            };
             // Omit this column and all later ones if too little of it would be visible.
             if column > 0 && width < widest.min(COLUMN_MAX / 4) {
                 break;

@@ -147,10 +147,15 @@ fn members(view: &View) -> Grid<'static> {
     for listed in &status.members {
         let (sample, interval) = (report.sample_of(&listed.name), view.load.of(&listed.name));
         let chosen = listed.chosen_slot.max(sample.map(|it| it.status.chosen_slot));
+        let lag = if listed.roles.is_empty() {
+            None
+        } else {
+            chosen.map(|slot| newest.saturating_sub(slot))
+        };
         members.push(Member {
             listed,
             sample,
-            lag: chosen.filter(|_| !listed.roles.is_empty()).map(|it| newest.saturating_sub(it)),
+            lag,
             sync: interval.and_then(|it| it.sync_seconds).or_else(|| sample?.syncs.mean()),
             rate: interval.map(|it| it.requests_per_second),
         });
@@ -194,12 +199,13 @@ fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'sta
     let expires_soon = seconds.is_some_and(|seconds| seconds < CERTIFICATE_WARNING_SECONDS);
     let gossip = listed.gossip.as_ref();
     let health = status.map(|it| &it.health).or(gossip.map(|it| &it.health));
+    let rtt = if listed.state == "down" { None } else { listed.rtt_seconds };
     vec![
         cell(&listed.name),
         cell(roles),
         state,
         known(lag.map(grouped)),
-        known(listed.rtt_seconds.filter(|_| listed.state != "down").map(short_duration)),
+        known(rtt.map(short_duration)),
         known(sync.map(short_duration)),
         known(rate.map(|rate| grouped(rate.round() as u64))),
         known(store.map(|store| format!("{:.0}%", 100.0 * used_fraction(store))))

@@ -111,7 +111,7 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
         head: &["LOCK", "PLACE", "USER", "AGE", "LEFT", "TOKEN", "VALUE", "NOTE"],
         rows: contenders.iter().map(contender).collect(),
         sorted,
-        selected: view.selected().filter(|_| selected_lease.is_none()),
+        selected: if selected_lease.is_none() { view.selected() } else { None },
         first_max: None,
     };
     let of_leases = Grid {

@@ -170,7 +170,7 @@ impl State {
 
     /// Probes the socket, and fails if the client has disconnected.
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        let filler = self.filler.filter(|_| self.hides_close && self.is_flushed);
+        let filler = if self.hides_close && self.is_flushed { self.filler } else { None };
         if let Some(byte) = filler.and_then(|filler| filler.bytes().get(self.filled))
             && self.silent_since.elapsed() >= FILL_AFTER * (1 << self.filled)
             && Pin::new(&mut self.stream).poll_write(context, &[*byte])?.is_ready()

@@ -132,7 +132,9 @@ async fn last_changes<B: Backend>(
     deadline: Instant,
 ) -> Vec<PastChange> {
     let (mut changes, mut next) = (Vec::new(), Some(newest));
-    while let Some(revision) = next.take().filter(|_| changes.len() < KEY_CHANGES_MAX) {
+    while changes.len() < KEY_CHANGES_MAX
+        && let Some(revision) = next.take()
+    {
         let mut lookback = Lookback::new(KeyRange::key(key));
         (lookback.from, lookback.last) = (Some(Position::at(revision)), Some(revision));
         let page =

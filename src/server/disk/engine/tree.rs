@@ -76,9 +76,9 @@ impl NewValue for &[u8] {
 
     fn replace(self, old: &mut Value) -> usize {
         let length = old.len();
-        match Arc::get_mut(old).filter(|_| length == self.len()) {
-            Some(bytes) => bytes.copy_from_slice(self),
-            None => *old = self.into(),
+        match Arc::get_mut(old) {
+            Some(bytes) if length == self.len() => bytes.copy_from_slice(self),
+            _ => *old = self.into(),
         }
         length
     }

@@ -178,7 +178,8 @@ impl Encoder {
     /// Sets the time of a backup. Below cluster version 4, the time is omitted, because the cluster
     /// may still run older releases that cannot read a time block.
     pub(super) fn set_time(&mut self, seconds: u64) {
-        self.taken = Some(seconds).filter(|_| self.head.cluster_version >= HISTORY_VERSION);
+        self.taken =
+            if self.head.cluster_version >= HISTORY_VERSION { Some(seconds) } else { None };
     }
 
     /// Returns the next part of the file, about 1 MiB, or `None` when the file is complete.
@@ -288,7 +289,7 @@ impl Encoder {
 fn history_to_write(view: &StoreView) -> Option<&History> {
     let is_empty = view.history().first() > view.revision();
     let is_kept = view.cluster_version() >= HISTORY_VERSION && !planted!(SnapshotWithoutHistory);
-    Some(view.history()).filter(|_| is_kept && !is_empty)
+    if is_kept && !is_empty { Some(view.history()) } else { None }
 }
 
 /// Returns a lower bound for the size of the store's snapshot file.

@@ -51,8 +51,10 @@ pub(crate) struct SnapshotFolder {
 }
 
 fn slot_in(name: &Path) -> Option<Slot> {
-    let is_snapshot = name.extension().is_some_and(|extension| extension == SNAPSHOT);
-    let number = name.file_stem().filter(|_| is_snapshot)?.to_str()?.parse();
+    if name.extension()? != SNAPSHOT {
+        return None;
+    }
+    let number = name.file_stem()?.to_str()?.parse();
     number.ok().map(Slot)
 }
 

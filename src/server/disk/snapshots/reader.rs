@@ -252,7 +252,7 @@ impl SnapshotReader {
         let load = || Store::load(rows)?.with_history(self.history.unwrap_or_default());
         let store = has_rows.then(load).transpose().map_err(damaged)?;
         let revision = store.as_ref().map(Store::revision);
-        let store = store.filter(|_| self.purpose == Purpose::Load);
+        let store = if self.purpose == Purpose::Load { store } else { None };
         let head = SnapshotHead { cluster, point, time, cluster_version, bundles, counted };
         let digest = self.totals.digest.value();
         let loaded = Loaded { head, store, digest };
@@ -355,7 +355,8 @@ impl SnapshotReader {
         };
         let is_same_space = index == self.space_index;
         let space = SPACES[index];
-        let before = self.last_key.take().filter(|_| is_same_space);
+        let last_key = self.last_key.take();
+        let before = if is_same_space { last_key } else { None };
         let mut last = before.as_deref();
         let mut left = rows;
         while !left.is_empty() {
@@ -415,7 +416,10 @@ impl SnapshotReader {
 pub fn head_in(start: &[u8]) -> Option<FileHead> {
     let (header, content) = start.get(START_BYTES..)?.split_at_checked(BLOCK_HEADER_BYTES)?;
     let block = content.get(..read_u32(header, 0) as usize)?;
-    decode_head(block.get(1..).filter(|_| crc32c::crc32c(block) == read_u32(header, 4))?).ok()
+    if crc32c::crc32c(block) != read_u32(header, 4) {
+        return None;
+    }
+    decode_head(block.get(1..)?).ok()
 }
 
 /// Returns whether a snapshot file holds only metadata, without the store's data. `start` is the

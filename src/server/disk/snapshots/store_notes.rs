@@ -64,8 +64,10 @@ impl StoreNotes {
 
     fn decode(bytes: &[u8]) -> Option<StoreNotes> {
         let (content, checksum) = bytes.split_last_chunk::<4>()?;
-        let is_whole = crc32c::crc32c(content) == u32::from_le_bytes(*checksum);
-        let (words, _) = content.strip_prefix(&MAGIC).filter(|_| is_whole)?.as_chunks::<8>();
+        if crc32c::crc32c(content) != u32::from_le_bytes(*checksum) {
+            return None;
+        }
+        let (words, _) = content.strip_prefix(&MAGIC)?.as_chunks::<8>();
         let mut pairs = words.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_le_bytes));
         let [slot, source] = pairs.next()?;
         let originals = pairs.clone().filter(|[_, slot]| slot & ORIGINAL != 0);

@@ -168,9 +168,10 @@ impl Shortage {
     /// Returns a hint to prune leases that have no keys, if leases use much of the memory.
     fn lease_hint(&self, store: &Store<MemoryEngine>) -> Option<String> {
         let is_much = store.leases().count * LEASE_MEMORY > store.memory() / LEASES_DIVISOR;
-        let seconds = store
-            .ttl_of_empty_leases()
-            .filter(|_| is_much && matches!(self, Shortage::Memory(_)))?;
+        if !is_much || !matches!(self, Shortage::Memory(_)) {
+            return None;
+        }
+        let seconds = store.ttl_of_empty_leases()?;
         Some(format!(
             ", or ask an admin to revoke the leases without keys, which may be idle client \
              sessions: `paxos lease prune {seconds}s --yes`"
@@ -531,10 +532,13 @@ impl Admission {
     /// Returns the acceptors that lack disk space for their next log file, but only if the
     /// remaining acceptors do not form a quorum.
     fn nearly_full_disks(&self, node: &Node<impl World>, peers: &PeerTable) -> Option<Vec<NodeId>> {
-        let own = Some(node.id()).filter(|_| !self.has_disk);
+        let own = if self.has_disk { None } else { Some(node.id()) };
         let others = peers.spaces(node.now()).filter(|(_, space)| !space.has_disk);
         let full: Vec<NodeId> = own.into_iter().chain(others.map(|(id, _)| id)).collect();
-        let newest = node.newest().filter(|_| !full.is_empty())?;
+        if full.is_empty() {
+            return None;
+        }
+        let newest = node.newest()?;
         let (full, others): (Vec<NodeId>, Vec<NodeId>) =
             newest.acceptors().partition(|id| full.contains(id));
         (others.len() < newest.quorums().phase2()).then_some(full)

@@ -94,8 +94,11 @@ impl Quotas {
     /// to forbid all writes under its prefix, and has no meaningful fraction.
     pub(crate) fn measure(&self, store: Option<&Store<MemoryEngine>>, metric: &QuotaRatios) {
         let ratios = self.quotas.iter().enumerate().filter_map(|(at, quota)| {
+            if quota.bytes_max == 0 {
+                return None;
+            }
             let prefix = self.prefixes.get(at);
-            let used = store?.totals().bytes(prefix).filter(|_| quota.bytes_max > 0)?;
+            let used = store?.totals().bytes(prefix)?;
             Some((str::from_utf8(prefix).ok()?, used as f64 / quota.bytes_max as f64))
         });
         metric.set(ratios.collect(), self.metrics_by_prefix);
@@ -134,9 +137,12 @@ impl Quotas {
         let mut added: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
         for (key, size) in self.sizes(request) {
             let has = stored(store, key);
+            if size <= has {
+                continue;
+            }
             let counted =
                 self.reservations.get(key).map_or(has, |reservation| reservation.bytes.max(has));
-            for at in self.prefixes.covering(key).filter(|_| size > has) {
+            for at in self.prefixes.covering(key) {
                 let (all, new) = added.entry(at).or_default();
                 (*all, *new) = (*all + size - has, *new + size.saturating_sub(counted));
             }

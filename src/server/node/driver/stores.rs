@@ -24,8 +24,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             return drop_in_background(loaded);
         }
         let source = self.snapshots.progress().map(|progress| progress.from);
+        let file_bytes = self.snapshots.loaded();
         // A node without a store keeps only the snapshot's header.
-        let bytes = self.snapshots.loaded().filter(|_| loaded.store.is_some());
+        let bytes = if loaded.store.is_some() { file_bytes } else { None };
         let newest = Newest::of(&loaded.head, bytes);
         if self.snapshots.rebuild().is_none() {
             return self.resume_from(newest, loaded, source);

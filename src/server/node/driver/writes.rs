@@ -124,8 +124,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                 Ok(growth) => {
                     let demand = Demand::of(&write.operation, growth, &self.node);
                     let (quotas, before) = (&mut self.admission.quotas, waiting.writes.len());
-                    let reserved =
-                        write.operation.request().filter(|_| quotas.has_reservations()).cloned();
+                    let reserved = if quotas.has_reservations() {
+                        write.operation.request().cloned()
+                    } else {
+                        None
+                    };
                     self.proposals.write(write, demand, now, &mut self.node);
                     // If the write did not become pending, it was refused, so release its quota
                     // reservation.

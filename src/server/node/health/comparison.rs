@@ -76,11 +76,14 @@ pub(crate) fn reported<'a>(
         // A poor relay cannot reach the leader directly, lags, or cannot be reached by the leader.
         let is_cut_off = it.relay.is_some() || broken().any(|peer| Some(*peer) == leader);
         reported.poor_relays.extend((is_cut_off || it.is_log_behind).then_some(id));
-        reported.poor_relays.extend(broken().filter(|_| Some(id) == leader));
+        if Some(id) == leader {
+            reported.poor_relays.extend(broken());
+        }
         reported.relayed.extend((it.relay == Some(me) && !it.is_log_behind).then_some(id));
         reported.unreached.extend(&it.stalled_lanes);
-        let rate = it.link_rate.filter(|_| !is_unhealthy);
-        reported.rates.extend(rate.map(|rate| (id, rate / ticks_in_a_second())));
+        if !is_unhealthy && let Some(rate) = it.link_rate {
+            reported.rates.insert(id, rate / ticks_in_a_second());
+        }
     }
     // Discard a node's reported bandwidth if a peer has reported that sending to that node stalls.
     // The node's own test may have missed the problem.

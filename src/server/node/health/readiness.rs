@@ -134,13 +134,15 @@ impl Readiness {
             status.leader.is_some() || service.is_served_by_relay(now),
         );
         let was_failing = self.reads_fail.is_some();
+        let outage = service.outage(now).or(service.late_read(was_failing, now));
         // Slow reads do not make the node unready if load explains them, unless the probe had to
         // wait for the leader.
-        let outage = service
-            .outage(now)
-            .or(service.late_read(was_failing, now))
-            .filter(|_| service.awaits_leader() || !waits_for_load(node, network));
-        self.reads_fail = outage.map(|length| Unready::ReadsFail(length.as_secs()));
+        self.reads_fail = match outage {
+            Some(length) if service.awaits_leader() || !waits_for_load(node, network) => {
+                Some(Unready::ReadsFail(length.as_secs()))
+            }
+            _ => None,
+        };
         let raising = (!node.applied.is_raised()).then_some(Unready::Raising);
         self.unready =
             obstacle(node, network).or_else(|| self.evaluate(now)).or(raising).or(self.reads_fail);
@@ -151,7 +153,7 @@ impl Readiness {
             self.has_caught_up |= reached >= *self.first_target.get_or_insert(newest);
         }
         let is_late = self.behind >= LAGS_AFTER;
-        self.late_since = self.late_since.or(Some(now)).filter(|_| is_late);
+        self.late_since = if is_late { self.late_since.or(Some(now)) } else { None };
     }
 
     fn evaluate(&self, now: Duration) -> Option<Unready> {

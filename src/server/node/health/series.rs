@@ -114,7 +114,7 @@ impl Series {
         let is_slow_again = self.waited(now) >= bound && earlier + 1 >= SLOW_RESULTS_MIN;
         let has_failed = self.in_flight(now) >= Some(FAILS_AFTER);
         let longest = self.slow.into_iter().chain([self.in_flight(now)]).flatten().max();
-        longest.filter(|_| self.is_degraded || is_slow_again || has_failed)
+        if self.is_degraded || is_slow_again || has_failed { longest } else { None }
     }
 }
 

@@ -142,7 +142,7 @@ impl Service {
     /// now in flight is slow too.
     pub(super) fn late_read(&self, was_failing: bool, now: Duration) -> Option<Duration> {
         let is_slow_again = self.reads.series.waited(now) >= self.slow_after;
-        self.reads.late_result().filter(|_| was_failing || is_slow_again)
+        if was_failing || is_slow_again { self.reads.late_result() } else { None }
     }
 
     /// Returns whether, during the current outage, the read probe has had to wait for the leader to

@@ -102,9 +102,10 @@ pub(super) fn unreached(
     // An acceptor that reports another log ID than the configuration lists has lost its log.
     let votes = |it: &LiveMember<'_>| {
         let reported = network.peers.peer(it.id).and_then(|peer| peer.votes_as);
-        let (reported, acceptor) =
-            (reported.filter(|_| it.id != node.id()), it.member.roles.acceptor);
-        acceptor.is_some() && reported.is_none_or(|reported| reported == acceptor)
+        let acceptor = it.member.roles.acceptor;
+        let has_its_log =
+            it.id == node.id() || reported.is_none_or(|reported| reported == acceptor);
+        acceptor.is_some() && has_its_log
     };
     let needs: [Need<'_>; 3] = [
         ("quorum", next.quorums().campaign(), &votes),
@@ -119,9 +120,11 @@ pub(super) fn unreached(
     // changes cannot break a connection, and the operator may need them to repair connectivity.
     let leaves = |id| network.responds(id, node.now()) && next.acceptors().all(|stays| stays != id);
     let may_unlink = any_moves || now.acceptors().any(leaves);
-    let failure = absent(&seen, &needs)
-        .or_else(|| unlinked(&seen, &needs, ""))
-        .or_else(|| unlinked_without(node.id(), &seen, &needs).filter(|_| may_unlink))?;
+    let failure = match absent(&seen, &needs).or_else(|| unlinked(&seen, &needs, "")) {
+        Some(failure) => failure,
+        None if may_unlink => unlinked_without(node.id(), &seen, &needs)?,
+        None => return None,
+    };
     if seen.iter().any(|it| it.reach == Reach::Trying) {
         return Some(ChangeProgress::Waits("the leader is testing the addresses".to_owned()));
     }
@@ -168,8 +171,10 @@ fn unlinked_without(
 ) -> Option<Failure> {
     let others =
         Vec::from_iter(seen.iter().filter(|it| it.id != leader && it.is_present()).cloned());
-    let are_enough = needs.iter().all(|need| is_met(need, others.iter()));
-    unlinked(&others, needs, " without the leader").filter(|_| are_enough)
+    if !needs.iter().all(|need| is_met(need, others.iter())) {
+        return None;
+    }
+    unlinked(&others, needs, " without the leader")
 }
 
 fn refusal<'a>(what: &str, missing: impl Iterator<Item = &'a Member>) -> Failure {

@@ -254,7 +254,7 @@ mod tests {
         let member = |(at, role): (usize, char)| {
             let id = at as u64 + 1;
             let roles = Roles {
-                proposer: ProposerId::new(id).ok().filter(|_| role == 'a'),
+                proposer: if role == 'a' { ProposerId::new(id).ok() } else { None },
                 acceptor: (role != 'l').then_some(VoterGeneration(id)),
                 learner: role != 'v',
             };

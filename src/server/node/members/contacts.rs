@@ -160,10 +160,10 @@ impl ContactList {
     /// Makes the replica request entries from the next connected member of the newer configuration.
     fn fetch_from_next(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
         let (now, (when, last)) = (node.now(), self.last_fetch);
-        let Some(newer) = self.newer.as_ref().filter(|_| now.saturating_sub(when) >= POLL_INTERVAL)
-        else {
+        if now.saturating_sub(when) < POLL_INTERVAL {
             return;
-        };
+        }
+        let Some(newer) = &self.newer else { return };
         let has_link = |id: &NodeId| network.peers.link(*id) == Some(true);
         let linked: BTreeSet<NodeId> = newer.members.iter().map(|member| member.id).collect();
         let mut linked = linked.into_iter().filter(has_link).peekable();

@@ -254,7 +254,7 @@ impl Members {
         // the generation that a node last reported only while the node is responding, because a
         // silent node may have lost its log since.
         let responds = |id: NodeId| id == node.id() || network.responds(id, node.now());
-        let voter = |id| replica.generation_of(id).filter(|_| responds(id));
+        let voter = |id| if responds(id) { replica.generation_of(id) } else { None };
         let next = match change.next(replica.configurations(), voter) {
             Ok(Some(next)) => match self.removed.record(next, node) {
                 Ok(next) => next,

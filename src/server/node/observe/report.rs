@@ -171,7 +171,8 @@ fn leader_and_relay(
     evidence: &Evidence<'_, impl World, impl Peers>,
 ) -> Option<((NodeId, String), Option<String>)> {
     let (node, replica) = (evidence.node, evidence.node.replica()?);
-    let relay = replica.relay().filter(|_| evidence.service.is_served_by_relay(node.now()));
+    let relay =
+        if evidence.service.is_served_by_relay(node.now()) { replica.relay() } else { None };
     let id = replica.status().leader.or(relay.and(replica.relayed_leader()))?;
     let name = replica.configurations().member(id)?.name.clone();
     Some(((id, name), relay.map(|id| node.name(id))))
@@ -204,9 +205,12 @@ fn voteless(
     let has_no_vote = |id: &NodeId| {
         // `None` means that nothing is known. `Some(None)` means that the node has no generation.
         let reported = if *id == node.id() {
-            node.replica().map(|replica| replica.own_generation().filter(|_| !status.fenced))
+            node.replica()
+                .map(|replica| if status.fenced { None } else { replica.own_generation() })
+        } else if follows {
+            None
         } else {
-            peers.peer(*id).and_then(|peer| peer.votes_as).filter(|_| !follows)
+            peers.peer(*id).and_then(|peer| peer.votes_as)
         };
         let due = newest.member(*id).and_then(|member| member.roles.acceptor);
         reported.is_some_and(|reported| reported != due)
@@ -384,8 +388,11 @@ fn snapshot_status(node: &Node<impl World>, snapshots: &NodeSnapshots) -> Snapsh
 /// Returns the learners whose store differed from this node's store at the last comparison. Empty
 /// if this node has no store.
 fn differing(node: &Node<impl World>, snapshots: &NodeSnapshots) -> Vec<String> {
-    let newest = node.newest().filter(|_| node.applied.store().is_some());
-    let stores: BTreeSet<NodeId> = newest.into_iter().flat_map(Configuration::learners).collect();
+    if node.applied.store().is_none() {
+        return Vec::new();
+    }
+    let stores: BTreeSet<NodeId> =
+        node.newest().into_iter().flat_map(Configuration::learners).collect();
     let differing = snapshots.held().differing().keys();
     differing.filter(|id| stores.contains(*id)).map(|id| node.name(*id)).collect()
 }

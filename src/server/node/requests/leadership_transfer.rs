@@ -133,7 +133,10 @@ impl Transfers {
     /// Completes the transfers whose target is now the leader. A transfer without a target
     /// completes on any change of leader.
     pub(crate) fn complete(&mut self, node: &Node<impl World>) {
-        let Some(replica) = node.replica().filter(|_| !self.waiting.is_empty()) else { return };
+        if self.waiting.is_empty() {
+            return;
+        }
+        let Some(replica) = node.replica() else { return };
         let Some(leader) = replica.status().leader else { return };
         let is_done = |PendingTransfer { transfer, before, .. }: &PendingTransfer| {
             transfer.to.map_or(*before != Some(leader), |to| to == leader)

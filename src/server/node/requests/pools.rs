@@ -59,7 +59,8 @@ impl OwnRenewal {
     fn take(caller: &Caller) -> Option<OwnRenewal> {
         // The guard is created even if the limit is reached, because dropping it undoes the count.
         let taken = caller.renewals().fetch_add(1, Relaxed);
-        Some(OwnRenewal(caller.clone())).filter(|_| taken < OWN_RENEWALS_MAX)
+        let guard = OwnRenewal(caller.clone());
+        if taken < OWN_RENEWALS_MAX { Some(guard) } else { None }
     }
 }
 

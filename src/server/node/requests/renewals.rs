@@ -154,11 +154,11 @@ impl Renewals {
 
     /// Completes the renewals of a batch that was just applied, if this process proposed it.
     pub(crate) fn applied(&mut self, (incarnation, number): (u64, u64), node: &Node<impl World>) {
-        let store = node.applied.store().filter(|_| self.incarnation == Some(incarnation));
-        let Some((store, batch)) = store.and_then(|s| Some((s, self.batches.remove(&number)?)))
-        else {
+        if self.incarnation != Some(incarnation) {
             return;
-        };
+        }
+        let Some(store) = node.applied.store() else { return };
+        let Some(batch) = self.batches.remove(&number) else { return };
         for waiting in batch.waiting {
             let lease = waiting.lease;
             // Repeat the permission check if it was postponed. `None` means that no check was

@@ -218,8 +218,10 @@ impl ProposalQueue {
     /// - Any earlier attempts were rejected too, so the write cannot be executed later.
     pub(crate) fn rejected(&mut self, token: u64, why: Rejection, now: Duration) {
         self.requests.returned(token);
-        let waiting = self.requests.writes.get(&token).filter(|_| why == Rejection::QueueFull);
-        if waiting.is_some_and(|waiting| waiting.attempts == 0 && waiting.is_late(now))
+        if why == Rejection::QueueFull
+            && let Some(waiting) = self.requests.writes.get(&token)
+            && waiting.attempts == 0
+            && waiting.is_late(now)
             && let Some(late) = self.requests.take_write(token)
         {
             if let Some(sequence) = late.sequence {
@@ -233,7 +235,7 @@ impl ProposalQueue {
     /// write is still pending here, schedules a retry.
     pub(crate) fn on_ignored(&mut self, command: &Command) {
         let is_own = self.session.id() == Some(command.session);
-        if let Some(token) = self.requests.by_sequence(command.sequence).filter(|_| is_own) {
+        if is_own && let Some(token) = self.requests.by_sequence(command.sequence) {
             self.requests.refused(token);
         }
     }
@@ -259,8 +261,10 @@ impl ProposalQueue {
         let goes_alone = waiting.demand.fills_window();
         let has_dates = node.applied.writable_version() >= LATE_WRITES_VERSION;
         let sent_after = if has_dates { waiting.write.sent_after } else { None };
-        let numbered = waiting.sequence.filter(|_| !planted!(RetryIsNew));
-        let sequence = numbered.unwrap_or_else(|| self.session.issue());
+        let sequence = match waiting.sequence {
+            Some(sequence) if !planted!(RetryIsNew) => sequence,
+            _ => self.session.issue(),
+        };
         self.requests.set_sequence(token, sequence);
         let command = self.session.command(session, sequence, requester, request_id, operation);
         let command = encode_dated_command(&command, Some(left), sent_after);
@@ -297,7 +301,7 @@ impl ProposalQueue {
         let Some(replica) = node.replica() else { return };
         let is_held = replica.is_leading()
             || replica.passes_on_to().is_some_and(|leader| backlogged.contains(&leader));
-        let timeout = Some(retry).filter(|_| !is_held || planted!(ForwardedTwiceAtOnce));
+        let timeout = if is_held && !planted!(ForwardedTwiceAtOnce) { None } else { Some(retry) };
         let copies = replica.configurations().participants().len();
         let writes = self.requests.lost_writes(timeout, copies as u32, now);
         self.submit(writes, now.saturating_sub(node.resend_after(retry)), node);

@@ -74,7 +74,8 @@ impl UpkeepTimer {
         let every = match store {
             Some(store) if store.has_lease_due(node.time()) => Some(Duration::ZERO),
             Some(store) if store.leases().count > 0 => Some(LEASE_TICK_INTERVAL),
-            Some(store) => Some(TICK_INTERVAL).filter(|_| store.has_sessions()),
+            Some(store) if store.has_sessions() => Some(TICK_INTERVAL),
+            Some(_) => None,
             None => Some(NO_STORE_TICK_INTERVAL),
         };
         let upkeep = store.and_then(|store| match history {
@@ -103,7 +104,7 @@ impl UpkeepTimer {
             let pause = if is_urgent { Duration::ZERO } else { PROPOSE_INTERVAL };
             now >= when + if slot > before { pause } else { TICK_INTERVAL }
         });
-        if let Some(upkeep) = upkeep.filter(|_| is_due) {
+        if is_due && let Some(upkeep) = upkeep {
             self.proposed = Some((now, slot));
             node.propose(0, encode_upkeep(upkeep));
         }

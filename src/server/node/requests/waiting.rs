@@ -90,7 +90,10 @@ impl WaitingWrite {
 
     /// See [`Requests::lost_writes`]. Called only while no messages to the leader are queued.
     fn seems_lost(&mut self, timeout: Duration, copies: u32, now: Duration) -> bool {
-        let Some(tried) = self.tried.filter(|_| !self.awaits_election) else { return false };
+        if self.awaits_election {
+            return false;
+        }
+        let Some(tried) = self.tried else { return false };
         let doublings = self.attempts.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
         let waited = now.saturating_sub(tried);
@@ -324,7 +327,9 @@ impl Requests {
     /// latency would be misleading.
     pub(super) fn end_write(&mut self, token: u64, now: Duration) -> Option<WaitingWrite> {
         let waiting = self.writes.get(&token)?;
-        if let Some(entered) = waiting.entered.filter(|_| waiting.attempts > 0) {
+        if waiting.attempts > 0
+            && let Some(entered) = waiting.entered
+        {
             let took = now.saturating_sub(entered);
             if waiting.demand.work > LARGE_WORK {
                 self.arrived.expensive_write_times.add(took);

@@ -71,7 +71,7 @@ impl Demand {
             Some(store) => store.work_of(request),
             None => request.work(None::<&MemoryEngine>),
         };
-        let request = operation.request().filter(|_| !planted!(WindowIgnoresWork));
+        let request = if planted!(WindowIgnoresWork) { None } else { operation.request() };
         let bytes = operation.bytes();
         Demand { bytes, cost: cost(bytes, alpha), work: request.map_or(0, work), growth }
     }
@@ -164,7 +164,10 @@ impl WriteWindow {
     /// Records the end of the read that `begin_clearing` requested, and releases the work if it
     /// succeeded.
     pub(super) fn end_clearing(&mut self, has_response: bool) {
-        self.abandoned -= self.clearing.take().filter(|_| has_response).unwrap_or(0);
+        let cleared = self.clearing.take().unwrap_or(0);
+        if has_response {
+            self.abandoned -= cleared;
+        }
     }
 
     /// Adapts the window to a write that completed or timed out after `took`. Call this before

@@ -62,7 +62,10 @@ fn birth_since_epoch(path: &Path) -> io::Result<Option<Duration>> {
     use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
     let found = statx(CWD, path, AtFlags::empty(), StatxFlags::BTIME)?;
     let is_known = found.stx_mask & StatxFlags::BTIME.bits() != 0;
-    let seconds = u64::try_from(found.stx_btime.tv_sec).ok().filter(|_| is_known);
+    if !is_known {
+        return Ok(None);
+    }
+    let seconds = u64::try_from(found.stx_btime.tv_sec).ok();
     Ok(seconds.map(|seconds| Duration::new(seconds, found.stx_btime.tv_nsec)))
 }
 

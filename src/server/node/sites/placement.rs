@@ -101,7 +101,10 @@ impl Placement {
             let is_fit = replica.position_of(to) >= Some(caught_up)
                 && is_healthy(to, survey, evidence)
                 && relayed_nodes(to, sites) <= relayed_nodes(from, sites);
-            let Some(after) = latency(to).filter(|_| is_fit) else { continue };
+            if !is_fit {
+                continue;
+            }
+            let Some(after) = latency(to) else { continue };
             let cost =
                 after.as_millis() as u64 + if is_preferred(to) { 0 } else { OTHER_ZONE_COST };
             let is_avoided = reasons.avoided(now).any(|avoided| shares_site(avoided, to, survey));
@@ -132,8 +135,10 @@ impl Placement {
             self.costs.contains_key(to) && (is_preferred(*to) || !is_preferred(from))
         });
         self.returns_to = back.map(|(to, _)| to);
+        if !self.settings.moves || replica.is_changing() {
+            return None;
+        }
         back.or_else(|| best_due(due, now))
-            .filter(|_| self.settings.moves && !replica.is_changing())
     }
 }
 

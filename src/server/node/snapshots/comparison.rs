@@ -222,7 +222,8 @@ impl DigestExchange {
     /// Returns the report to send about this node's newest snapshot, if any.
     fn claim(&self, own: &OwnSnapshots, node: &Node<impl World>) -> Option<StoreClaim> {
         let has_store = node.applied.store().is_some();
-        match self.held.newest().filter(|_| has_store) {
+        let newest = if has_store { self.held.newest() } else { None };
+        match newest {
             // A crash could still undo the installation of this snapshot.
             Some(_) if own.is_install_unlogged() => None,
             Some(held) => Some(StoreClaim::Snapshot(held)),
@@ -287,9 +288,11 @@ impl DigestExchange {
         let members = node.newest().into_iter().flat_map(Configuration::participants);
         let others: Vec<NodeId> =
             members.filter(|id| *id != node.id() && is_recipient(*id)).collect();
+        if others.is_empty() {
+            return;
+        }
         let durable = self.durable_claim(node, network).map(StoreClaim::Durable);
-        for claim in self.claim(own, node).into_iter().chain(durable).filter(|_| !others.is_empty())
-        {
+        for claim in self.claim(own, node).into_iter().chain(durable) {
             network.send(&others, PeerMessage::Snapshot(claim.message()));
         }
     }
@@ -329,8 +332,11 @@ impl DigestExchange {
     /// Returns whether there is a dispute, and some up-to-date store has not reported a digest for
     /// the newest snapshot slot.
     fn lacks_digest(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
+        if !self.dispute.is_open() {
+            return false;
+        }
         let newest = self.held.all().map(|(_, held)| held.slot).max();
-        let Some(newest) = newest.filter(|_| self.dispute.is_open()) else { return false };
+        let Some(newest) = newest else { return false };
         let keeps_up = |id: NodeId| {
             let chosen = network.peers.peer(id).and_then(|peer| peer.chosen);
             if id == node.id() {

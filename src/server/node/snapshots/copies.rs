@@ -89,7 +89,7 @@ impl TruncationPolicy {
         let on_any = comparison.held().agreed(&stores, 1);
         let is_full =
             |id: &NodeId| if *id == me { !has_space } else { is_full(*id, node, network) };
-        let forced = on_any.filter(|_| on_any > safe && waiting.iter().any(is_full));
+        let forced = if on_any > safe && waiting.iter().any(is_full) { on_any } else { None };
         self.too_few_copies.take_if(|slot| safe >= Some(*slot));
         let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);
         // Warn if the data that these nodes truncate is held by fewer than two live stores.

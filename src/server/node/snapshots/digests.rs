@@ -98,7 +98,7 @@ impl HeldSnapshots {
 
     /// Returns the newest known snapshot of each learner, including this node.
     pub(crate) fn all(&self) -> impl Iterator<Item = (NodeId, HeldSnapshot)> {
-        let own = self.newest().filter(|_| self.stores.contains(&self.me));
+        let own = if self.stores.contains(&self.me) { self.newest() } else { None };
         self.peers.iter().map(|(id, held)| (*id, *held)).chain(own.map(|own| (self.me, own)))
     }
 
@@ -125,7 +125,7 @@ impl HeldSnapshots {
     /// Records that the store is about to be replaced by the snapshot at `slot` from `source`.
     pub(crate) fn begin_copy(&mut self, slot: Slot, source: NodeId) {
         self.copy_before.get_or_insert(self.copy);
-        self.copy = Some((slot, source)).filter(|_| !planted!(CopyIsSecondOpinion));
+        self.copy = if planted!(CopyIsSecondOpinion) { None } else { Some((slot, source)) };
     }
 
     /// Records that the peer's snapshot has replaced the store.
@@ -181,8 +181,10 @@ impl HeldSnapshots {
 
     /// Returns a slot at which this node's store differs from a majority of the stores, if any.
     pub(super) fn outvoted_at(&self) -> Option<Slot> {
-        let mut own = self.own.iter().filter(|_| self.stores.contains(&self.me));
-        own.find(|held| self.is_outvoted(**held)).map(|(slot, _)| *slot)
+        if !self.stores.contains(&self.me) {
+            return None;
+        }
+        self.own.iter().find(|held| self.is_outvoted(**held)).map(|(slot, _)| *slot)
     }
 
     /// Returns the peers that differ from a majority of the stores.

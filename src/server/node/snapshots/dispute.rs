@@ -61,7 +61,10 @@ impl Dispute {
 
     /// Returns a description and a hint for the operator, once the dispute blocks writes.
     pub(crate) fn problem(&self, node: &Node<impl World>) -> Option<(String, String)> {
-        let members = node.newest().filter(|_| self.stops_writes)?;
+        if !self.stops_writes {
+            return None;
+        }
+        let members = node.newest()?;
         let parties = || self.parties.iter().filter_map(|id| members.member(*id));
         let names: Vec<&str> = parties().map(|member| member.name.as_str()).collect();
         let demotions = parties().map(|member| {

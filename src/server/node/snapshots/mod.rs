@@ -297,7 +297,8 @@ impl NodeSnapshots {
                 let is_withheld = self.comparison.withholds(from, node, network);
                 // `None` asks for the newest snapshot. If the store is suspect, offer the newest
                 // snapshot that a majority has confirmed instead.
-                let slot = slot.or(self.held().confirmed().filter(|_| is_withheld));
+                let slot =
+                    if slot.is_none() && is_withheld { self.held().confirmed() } else { slot };
                 self.readers.enqueue(PieceWanted { to: from, slot, offset }, takes_part);
                 self.readers.serve(&mut *self.disk, node.now());
             }

@@ -360,7 +360,7 @@ impl SnapshotTransfer {
         // Otherwise the silent peers would be retried for ever.
         let others_have_none = sources.iter().any(has_none)
             && sources.iter().all(|id| *id == from || self.chunk_time(*id) > SILENT_PENALTY);
-        let next = next.filter(|_| !others_have_none);
+        let next = if others_have_none { None } else { next };
         match (&mut self.current, next) {
             (Some(incoming), Some(next)) => {
                 if !self.chunk_times.contains_key(&next) {
@@ -395,8 +395,10 @@ impl SnapshotTransfer {
         let is_source = incoming.from == from;
         let is_first = is_source && incoming.slot.is_none() && chunk.offset == 0;
         // Reject a snapshot that is too old, or that has only a header although rows are needed.
-        let rows = self.rows.filter(|_| !node.lacks_entries());
-        let oldest = rows.unwrap_or(node.applied.slot().next());
+        let oldest = match self.rows {
+            Some(slot) if !node.lacks_entries() => slot,
+            _ => node.applied.slot().next(),
+        };
         let is_head = is_first && needs_rows(node) && lacks_rows(&chunk.bytes);
         if chunk.bytes.is_empty() || chunk.slot < oldest || is_head || is_excluded {
             if is_source {

@@ -86,7 +86,10 @@ impl LogRepair {
     /// On a node without a store, returns the slot up to which it must truncate to remove the
     /// damage.
     pub(super) fn wanted(&self, newest: Option<Newest>, node: &Node<impl World>) -> Option<Slot> {
-        let target = self.0.filter(|_| node.applied.store().is_none())?.target(node)?;
+        if node.applied.store().is_some() {
+            return None;
+        }
+        let target = self.0?.target(node)?;
         // Even a node without a store has snapshots, which hold only metadata. To truncate its log
         // further, it needs the nodes that store data to take a snapshot at a later slot than its
         // own. So request such a slot, even if the damage is at an earlier slot.

@@ -67,8 +67,9 @@ fn records(
 ) -> Result<Vec<Record<Bytes>>, UnsafeRecoveryError> {
     let named = recovery.configuration.member(me).and_then(|member| member.roles.acceptor);
     let has_no_vote = recovered.fenced || recovered.generation.is_none();
-    let Some(generation) = named.filter(|_| has_no_vote && named != recovered.generation) else {
-        return recovery_records(recovered, me, recovery);
+    let generation = match named {
+        Some(generation) if has_no_vote && named != recovered.generation => generation,
+        _ => return recovery_records(recovered, me, recovery),
     };
     let (voter, promise) = (Record::Voter(generation), Record::Promised(recovered.promised));
     // Compute the recovery's own records from the state in which this node is already a voter.

@@ -301,14 +301,13 @@ impl Applied {
             }
             let contents = Box::new(contents(entry, self.store.is_some()));
             let every = self.backlog.pacing.large_every;
-            let is_large = |store: &&Store<_>| {
+            let is_large = |store: &Store<_>| {
                 every.is_some_and(|every| self.slot.next().0.is_multiple_of(every))
                     || store.is_large(entry.stamp, &contents)
             };
-            let Some(store) =
-                self.store.as_ref().filter(is_large).filter(|_| !planted!(LargeSlotBlocks))
-            else {
-                return Some(Prepared { contents, applied: None });
+            let store = match &self.store {
+                Some(store) if is_large(store) && !planted!(LargeSlotBlocks) => store,
+                _ => return Some(Prepared { contents, applied: None }),
             };
             let (large, work) = LargeSlot::new(store, entry.stamp, contents);
             self.large = Some(large);
@@ -341,8 +340,9 @@ impl Applied {
                 "the cluster was raised to version {version}, which this binary does not support"
             );
         }
-        if let Some(now) =
-            now.filter(|_| entry.stamp != ClusterTime(0) && effect != EntryValidity::Void)
+        if let Some(now) = now
+            && entry.stamp != ClusterTime(0)
+            && effect != EntryValidity::Void
         {
             self.clock.set(self.time, now);
         }
@@ -365,13 +365,15 @@ impl Applied {
         assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
         self.slot = slot;
         let effect = self.order.observe(contents.mark, contents.upkeep);
-        let command = contents.command.as_ref().filter(|_| effect != EntryValidity::Void);
-        let renewal = contents.renewal.as_ref().filter(|_| effect == EntryValidity::Valid);
+        let command = if effect == EntryValidity::Void { None } else { contents.command.as_ref() };
+        let renewal = if effect == EntryValidity::Valid { contents.renewal.as_ref() } else { None };
         self.renewed = renewal.map(|renewal| renewal.batch);
         let operation = command.map(|command| &command.operation);
         if let Some(Operation::PublishBundle { epoch, signed }) = operation {
             self.validate_bundle(*epoch, signed);
-            if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.store.is_none()) {
+            if self.store.is_none()
+                && let Some(snapshots) = self.snapshots.as_mut()
+            {
                 snapshots.published(*epoch, signed);
             }
         }

@@ -93,7 +93,10 @@ impl Backlog {
     pub(crate) fn next(&self) -> Option<&Arc<Entry<Bytes>>> {
         let has_time =
             (self.work < self.pacing.work_max && !self.has_yielded) || planted!(LargeSlotBlocks);
-        self.entries.front().filter(|_| has_time).map(|(_, entry)| entry)
+        if !has_time {
+            return None;
+        }
+        self.entries.front().map(|(_, entry)| entry)
     }
 
     /// Takes the next entry, and counts the work of decoding it.

@@ -29,7 +29,8 @@ impl Etcd {
     /// health.
     async fn is_ready(&self, consistency: Consistency) -> Result<(), Failure> {
         self.run(Arc::default(), consistency).await?;
-        let trouble = self.cluster.state().trouble.filter(|_| consistency != Consistency::Local);
+        let trouble =
+            if consistency == Consistency::Local { None } else { self.cluster.state().trouble };
         if let Some(message) = self.unready_reason().or(trouble.as_deref()) {
             return Err(Failure::new(Code::NoQuorum, message, "try again"));
         }

@@ -75,9 +75,11 @@ pub(in crate::sidecar) async fn open(
             warn!(url, needs_password, "this port is unencrypted, and trusts etcd_trust_network");
         }
         let state = state(url, port.members_at(listen), guard.clone(), connections_max);
-        match trust.clone().filter(|_| listen.is_tls) {
-            Some(trust) => serving.spawn(serve(TlsListener::start(listener, trust), state)),
-            None => serving.spawn(serve(listener, state)),
+        match trust.clone() {
+            Some(trust) if listen.is_tls => {
+                serving.spawn(serve(TlsListener::start(listener, trust), state))
+            }
+            _ => serving.spawn(serve(listener, state)),
         };
     }
     Ok(token)

@@ -88,7 +88,8 @@ impl LoginRateLimiter {
             debts.retain(|_, paid| *paid > now);
         }
         // If the table is full, a new source shares the entry `None`.
-        let source = source.filter(|_| debts.len() < SOURCES_MAX || debts.contains_key(&source));
+        let has_own_entry = debts.len() < SOURCES_MAX || debts.contains_key(&source);
+        let source = if has_own_entry { source } else { None };
         let paid = debts.get(&source).map_or(now, |paid| now.max(*paid));
         if paid > now + DEBT_MAX {
             return Err(paid - DEBT_MAX);

@@ -45,8 +45,10 @@ fn reached_url(
     Connection { listener, client_info, .. }: &Connection,
     headers: &HeaderMap,
 ) -> Option<String> {
-    let (scheme, address) =
-        listener.url.split_once("://").filter(|_| listener.members.is_empty())?;
+    if !listener.members.is_empty() {
+        return None;
+    }
+    let (scheme, address) = listener.url.split_once("://")?;
     address.parse::<SocketAddr>().ok().filter(|it| it.ip().is_unspecified())?;
     // Prefer the HTTP/1.1 `Host` header, which is correct even behind NAT.
     let named = headers.get(HOST).and_then(|it| it.to_str().ok());
@@ -70,8 +72,11 @@ impl Etcd {
         let (listener, reached) = (&*at.listener, reached_url(at, headers));
         let member = |(id, url): (u64, &str)| {
             // A member is named after its advertised address. Without one, its name is `paxos`.
-            let host =
-                url.split_once("://").map(|it| it.1).filter(|_| !listener.members.is_empty());
+            let host = if listener.members.is_empty() {
+                None
+            } else {
+                url.split_once("://").map(|it| it.1)
+            };
             let url = reached.as_deref().unwrap_or(url);
             let (name, urls) = (host.unwrap_or("paxos").to_owned(), vec![url.to_owned()]);
             // A sidecar has no peer port, but some clients expect every member to have a peer URL.

@@ -300,8 +300,12 @@ impl Client {
     /// Sends a request, and returns its whole response. A write uses the id from `with_request_id`,
     /// if one was set.
     pub(super) async fn call(&self, request: Request) -> Result<Response, Error> {
-        let id = self.request_id.as_deref().filter(|_| request.properties().writes());
-        let request_id = id.map(|id| parse_id(id.as_bytes(), "--request-id")).transpose()?;
+        let request_id = match self.request_id.as_deref() {
+            Some(id) if request.properties().writes() => {
+                Some(parse_id(id.as_bytes(), "--request-id")?)
+            }
+            _ => None,
+        };
         let mut call = ClientRequest { request, request_id, sent_after: None };
         let mut result = self.send(&mut call, self.timeout).await;
         if let Ok(response) = &mut result

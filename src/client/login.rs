@@ -92,11 +92,11 @@ impl NodeConnector {
     /// Returns how long verification of the node's host key has been failing, or `None` if it did
     /// not fail in the last login attempt.
     pub(super) fn untrusted_for(&self) -> Option<Duration> {
-        self.untrusted_series
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .filter(|_| self.is_untrusted.load(Ordering::Relaxed))
-            .map(|(first, _)| first.elapsed())
+        let series = self.untrusted_series.lock().unwrap_or_else(PoisonError::into_inner);
+        if !self.is_untrusted.load(Ordering::Relaxed) {
+            return None;
+        }
+        series.map(|(first, _)| first.elapsed())
     }
 
     pub(super) fn endpoint(&self) -> &NodeEndpoint {
@@ -158,7 +158,8 @@ impl Opens for NodeConnector {
         // The host key is verified before the client's key is offered, so a rejected login also
         // shows that the host is trusted.
         let is_verified = opened.is_ok() || refused;
-        *since = update_series(since.filter(|_| !is_verified), is_untrusted, Instant::now());
+        let series = if is_verified { None } else { *since };
+        *since = update_series(series, is_untrusted, Instant::now());
         opened.map_err(|login| login.error.to_string())
     }
 

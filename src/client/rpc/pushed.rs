@@ -96,7 +96,10 @@ impl BusyWatches {
     pub(super) fn note(&mut self, poll: &Poll, result: &RpcResult) -> bool {
         let may_add =
             self.is_offered && poll.wait_millis > 0 && !self.by_watcher.contains_key(&poll.watcher);
-        let Some(page) = events_of(result).filter(|_| may_add) else { return false };
+        if !may_add {
+            return false;
+        }
+        let Some(page) = events_of(result) else { return false };
         if self.by_watcher.len() >= WATCHES_MAX && !self.evict_near(poll.watcher) {
             return false;
         }

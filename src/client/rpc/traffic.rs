@@ -65,7 +65,7 @@ impl RpcClient {
             }
             (traffic.arrivals, must_ping)
         };
-        if let Some(connection) = connection.filter(|_| must_ping).cloned() {
+        if must_ping && let Some(connection) = connection.cloned() {
             let shared = Arc::clone(&self.shared);
             // Other calls rely on this ping, so it must outlast a cancellation of this one.
             tokio::spawn(async move {

@@ -226,7 +226,9 @@ impl HostLock {
         let mut file = locked(path, true)?;
         let content = read(&mut file);
         let other_run = content.last().filter(|last| last.run != holder.run);
-        if let Some(last) = other_run.filter(|_| holder.comes_again) {
+        if holder.comes_again
+            && let Some(last) = other_run
+        {
             let (who, renewed_seconds) = (last.who.clone(), since_renewal(&file)?.as_secs());
             return Ok(Err(Busy { who, renewed_seconds, took_it: true }));
         }

@@ -117,7 +117,10 @@ impl<'a> KnownTenants<'a> {
                 return Some(key_name(host));
             }
         }
+        if name.contains(':') {
+            return None;
+        }
         let logins = self.logins.iter().map(String::as_str);
-        nearest(name, logins).filter(|_| !name.contains(':')).map(str::to_owned)
+        nearest(name, logins).map(str::to_owned)
     }
 }

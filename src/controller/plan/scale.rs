@@ -43,15 +43,14 @@ pub(crate) fn check_voters(
 /// Sets the voter limit in `state`. If `voters` is at least the number of nodes, the limit is
 /// cleared, so that nodes added later also vote.
 pub(crate) fn set_voters(state: &mut ClusterState, topology: &Topology, voters: usize) {
-    let number = u16::try_from(voters).ok();
-    state.voters = number.filter(|_| voters < topology.nodes.len());
+    state.voters = if voters < topology.nodes.len() { u16::try_from(voters).ok() } else { None };
 }
 
 /// Applies the voter limit to the topology. Returns it unchanged if there is no limit or the
 /// inventory has role groups.
 pub(crate) fn scaled<'i>(topology: &'i Topology, facts: &Facts) -> Cow<'i, Topology> {
     let voters = facts.state.as_ref().and_then(|state| state.voters);
-    let members = facts.members().filter(|_| !topology.has_role_groups());
+    let members = if topology.has_role_groups() { None } else { facts.members() };
     let (Some(voters), Some(now)) = (voters, members) else { return Cow::Borrowed(topology) };
     let voting = choose(topology, facts, &now, usize::from(voters));
     let mut scaled = topology.clone();

@@ -172,7 +172,8 @@ fn compare_lists(name: &str, planned: &AccessLists, now: &AccessLists) -> Result
 /// earlier `paxos-ctl` process may have been killed after it requested the change, and the request
 /// may have taken effect only after this plan was made.
 fn compare_members(planned: &Facts, now: &Facts, steps: &[Step]) -> Result<(), Failure> {
-    let reported = |facts: &Facts| facts.reported.clone().filter(|_| facts.leader.is_some());
+    let reported =
+        |facts: &Facts| if facts.leader.is_some() { facts.reported.clone() } else { None };
     let Some((planned, now)) = reported(planned).zip(reported(now)) else { return Ok(()) };
     for name in planned.members.iter().chain(&now.members).map(|member| &member.name) {
         let member = now.member(name);

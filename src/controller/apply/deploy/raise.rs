@@ -77,7 +77,7 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
     let read = |role| members.having(role).iter().filter(|it| stored.contains_key(*it)).count();
     let is_known = read("acceptor") >= members.phase1 && read("learner") > 0;
     let hint = ctl_hint!("the version was found on too few disks; start a learner: {}", "start");
-    let version = stored.into_values().max().filter(|_| is_known);
+    let version = if is_known { stored.into_values().max() } else { None };
     version.ok_or_else(|| Failure::new(Code::NoQuorum, message, hint))
 }
 

@@ -88,7 +88,10 @@ pub(super) fn send_backup(
     state: &ClusterState,
     node: &NodeSpec,
 ) -> Result<(), Failure> {
-    let Some(backup) = state.backup.as_ref().filter(|_| node.learner) else { return Ok(()) };
+    if !node.learner {
+        return Ok(());
+    }
+    let Some(backup) = state.backup.as_ref() else { return Ok(()) };
     let read_error = |error: io::Error| {
         let file = backup.file.display();
         let message = format!("cannot read the backup {file} that is being restored: {error}");

@@ -100,7 +100,8 @@ impl KeysSecret {
             return Ok(None);
         };
         let pod = cluster.topology.nodes.first().and_then(|node| node.connection.pod());
-        let Some(pod) = pod.filter(|_| is_pod_name(wanted)).cloned() else {
+        let pod = if is_pod_name(wanted) { pod.cloned() } else { None };
+        let Some(pod) = pod else {
             let message = format!("cannot store the keys in a Secret named {wanted:?}");
             let hint = "use an inventory of pods, and a name such as paxos-keys";
             return Err(Failure::usage(message, hint));
@@ -282,10 +283,12 @@ fn read(directory: &Path) -> Result<Files, Failure> {
     while let Some(folder) = folders.pop() {
         for path in list(&folder)? {
             let name = path.strip_prefix(directory).unwrap_or(&path).to_string_lossy().into_owned();
-            let kind = fs::symlink_metadata(&path).map(|found| found.file_type());
-            match kind.ok().filter(|_| is_shared(&name)) {
-                Some(kind) if kind.is_dir() => folders.push(path),
-                Some(kind) if kind.is_file() => {
+            if !is_shared(&name) {
+                continue;
+            }
+            match fs::symlink_metadata(&path).map(|found| found.file_type()) {
+                Ok(kind) if kind.is_dir() => folders.push(path),
+                Ok(kind) if kind.is_file() => {
                     files.insert(name, fs::read_to_string(&path).map_err(|e| bad_file(&path, &e))?);
                 }
                 _ => {}

@@ -117,7 +117,7 @@ impl RoleGrants {
         let is_as_far =
             |(name, log): (&String, &Remains)| votes(state, name, log) && log.chosen >= base.chosen;
         if !held.iter().any(is_as_far) {
-            let own = base.generation.filter(|_| !base.fenced).map(VoterGeneration);
+            let own = if base.fenced { None } else { base.generation.map(VoterGeneration) };
             grants.acceptor = Some((from.to_owned(), own.unwrap_or(fresh)));
             grants.is_new_voter = own.is_none();
         }

@@ -110,8 +110,12 @@ pub(crate) fn decide_with(
     let last = survivors.values().map(|remains| remains.last).max().unwrap_or(0);
     // Votes that the source node already has need not be copied to it. But if the recovery makes
     // the source node a new voter, the node discards its own votes, so all votes must be copied.
-    let own = votes_of(base)?.filter(|_| !grants.is_new_voter);
-    let own: BTreeMap<Slot, Ballot> = own.map(|vote| (vote.slot, vote.ballot)).collect();
+    let base_votes = votes_of(base)?;
+    let own: BTreeMap<Slot, Ballot> = if grants.is_new_voter {
+        BTreeMap::new()
+    } else {
+        base_votes.map(|vote| (vote.slot, vote.ballot)).collect()
+    };
     // The merged votes beyond the source node's chosen prefix. `learned` tests for a slot in that
     // range whose chosen entry the source node already has.
     let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
@@ -260,7 +264,8 @@ fn configuration(
         let Some(formed) = genesis.configuration.member(id) else { continue };
         let remains = survivors.get(&founder.name);
         let may_vote = remains.is_some_and(|remains| votes(state, &founder.name, remains));
-        let roles = Roles { acceptor: formed.roles.acceptor.filter(|_| may_vote), ..formed.roles };
+        let acceptor = if may_vote { formed.roles.acceptor } else { None };
+        let roles = Roles { acceptor, ..formed.roles };
         let roles = grants.added_to(&founder.name, id, roles);
         members.insert(id, Member { roles, ..formed.clone() });
     }

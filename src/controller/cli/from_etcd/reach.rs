@@ -36,10 +36,11 @@ async fn probe(source: &Source<'_>, url: &str, id: Option<u64>) -> Option<Socket
     let given = files(source.plan);
     let used = if url.starts_with("http://") { TlsFiles::default() } else { given.clone() };
     let mut client = Client::connect(url, &used).await.ok()?;
+    let token = source.client().await.token;
     // Never send a token that was obtained over TLS on an unencrypted connection.
-    client.token = source.client().await.token.filter(|_| used == given);
+    client.token = if used == given { token } else { None };
     let list = client.call(Method::MemberList, &Empty {}).await.ok()?;
-    client.peer.filter(|_| cluster_id(&list) == id)
+    if cluster_id(&list) == id { client.peer } else { None }
 }
 
 /// Returns the space-separated list of addresses to store with the import, and whether etcd still

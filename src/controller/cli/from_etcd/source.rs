@@ -223,7 +223,7 @@ impl Source<'_> {
                 reader.revision = page.header.map_or(0, |header| header.revision);
             }
             let after = |last: &KeyValue| [&last.key[..], &[0]].concat().into();
-            let key = page.kvs.last().filter(|_| page.more).map(after);
+            let key = if page.more { page.kvs.last().map(after) } else { None };
             reader.next = key.map(|key| RangeRequest { key, ..request });
             reader.page = page.kvs.into();
         }

@@ -50,7 +50,7 @@ impl Terminal {
         self.was_lent |= has_passed;
         // If an enclosing `paxos lock` still has the terminal, ask it to pass the terminal on.
         let lacks_it = self.is_wanted && !self.was_lent;
-        if let Some(lock) = crate::ctrl_c::enclosing_lock().filter(|_| lacks_it) {
+        if lacks_it && let Some(lock) = crate::ctrl_c::enclosing_lock() {
             let _may_have_ended = kill_process(lock, FOREGROUND_REQUEST);
         }
         has_passed

@@ -94,7 +94,7 @@ async fn follow(
     let mut not_before = Instant::now();
     while left > 0 {
         let current = running.borrow().clone();
-        let next_run = due.filter(|_| current.is_none()).map(|due| not_before.max(due));
+        let next_run = if current.is_none() { due.map(|due| not_before.max(due)) } else { None };
         let timer = OptionFuture::from(next_run.map(sleep_until));
         let status = tokio::select! {
             has_changed = mirror.next(cluster) => {

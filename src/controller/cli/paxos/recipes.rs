@@ -210,7 +210,7 @@ pub(super) fn export_file(file: &Path, prefix: &[u8]) -> Result<u8, Failure> {
     if written == Written::Done {
         written = output::stdout(EXPORT_END);
     }
-    if let Some(hint) = no_match_hint(prefix).filter(|_| is_empty) {
+    if is_empty && let Some(hint) = no_match_hint(prefix) {
         output::stderr(format!("paxos: {hint}\n").as_bytes());
     }
     Ok(if written == Written::Failed { Code::Internal.exit() } else { 0 })

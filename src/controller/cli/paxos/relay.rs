@@ -425,12 +425,12 @@ impl AttemptErrors {
     /// Ends a search in which no node ran the command. Prints a node's own "no quorum" error if
     /// there is one, unless the write may have been applied.
     fn into_result(mut self, endpoints: &[NodeEndpoint], tried: Duration) -> Result<u8, Failure> {
-        match self.refusal.take().filter(|_| !self.may_be_applied) {
-            Some(mut response) => {
+        match self.refusal.take() {
+            Some(mut response) if !self.may_be_applied => {
                 response.flush();
                 Ok(Code::NoQuorum.exit())
             }
-            None => Err(self.into_failure(endpoints, tried)),
+            _ => Err(self.into_failure(endpoints, tried)),
         }
     }
 

@@ -42,7 +42,7 @@ impl ClusterFaults {
         may_run: impl Fn(&str) -> bool,
     ) -> ClusterFaults {
         let statuses = || responses.values().flatten();
-        let leader = leader(responses).filter(|_| statuses().any(has_quorum));
+        let leader = if statuses().any(has_quorum) { leader(responses) } else { None };
         let with_role = members.members.iter().filter(|member| !member.roles.is_empty());
         let names: Vec<&str> = with_role.map(|member| member.name.as_str()).collect();
         let mut faults = BTreeSet::new();

@@ -163,7 +163,7 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
         // The two locations may be the same host under different names, so compare the processes.
         (Some(Ok(Some(there))), Some(here)) if there.running.is_some() => {
             let is_same = (there.running, there.began) == (here.running, here.began);
-            stray(Evidence::Runs, location).filter(|_| !is_same)
+            if is_same { None } else { stray(Evidence::Runs, location) }
         }
         (Some(Ok(Some(_))), Some(_)) => stray(Evidence::Unknown, location),
         (Some(Ok(Some(there))), None) if there.running.is_some() => stray(Evidence::Runs, location),

@@ -38,8 +38,10 @@ fn owner_of(directory: &Path) -> Option<Account> {
 /// owner of the data directory. Returns `None` if the node listens on a port below 1024, because
 /// the node must then run as root.
 pub(super) fn runs_as(paths: &NodePaths) -> Option<Account> {
-    let low = paths.listen.iter().any(|address| is_low_port(address));
-    owner_of(&paths.directory).filter(|_| !low)
+    if paths.listen.iter().any(|address| is_low_port(address)) {
+        return None;
+    }
+    owner_of(&paths.directory)
 }
 
 /// Recursively changes the owner of the entries `names` in `directory`, to match the owner of

@@ -58,7 +58,8 @@ pub(crate) fn probe(paths: &NodePaths) -> Result<Probed, HostError> {
 /// limit as the node.
 fn memory(paths: &NodePaths) -> Option<u64> {
     let of_host = Meminfo::from_file("/proc/meminfo").ok().and_then(|it| it.mem_available);
-    let of_pod = Environment::of_process().memory.filter(|_| paths.layout == Layout::Image);
+    let of_pod =
+        if paths.layout == Layout::Image { Environment::of_process().memory } else { None };
     of_host.into_iter().chain(of_pod).min()
 }
 

@@ -64,7 +64,7 @@ pub fn dial_all(paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostErro
     let keys = paths.open().and_then(|directory| directory.folder(names::KEYS)).ok();
     let own = keys.and_then(|keys| NodeKeys::load_confined(&keys).ok());
     let dials = to.iter().map(|dial| {
-        let own = own.as_ref().filter(|_| !dial.test_listener);
+        let own = if dial.test_listener { None } else { own.as_ref() };
         let identity = match own {
             Some(NodeKeys { peer_key, peer_certificate, .. }) => ClientIdentity::Certificate {
                 key: Arc::clone(peer_key),

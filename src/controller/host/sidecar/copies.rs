@@ -111,7 +111,9 @@ pub(super) fn compare(
         let (copy, source) = (Pem::read(&paths.file(&name)).ok(), originals[&name].clone());
         let new = content.as_ref().ok().map(Pem::bytes);
         let new = new.filter(|new| copy.as_ref().is_none_or(|copy| copy.bytes() != *new));
-        new.filter(|_| refresh).map_or(Ok(()), |new| write(paths, &name, new))?;
+        if refresh && let Some(new) = new {
+            write(paths, &name, new)?;
+        }
         let (differs, expires) = (new.is_some(), copy.and_then(|copy| expiry(&name, &copy)));
         states.push(CopyState { name, source, differs, expires, fault: content.err() });
     }

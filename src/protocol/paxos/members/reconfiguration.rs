@@ -136,6 +136,15 @@ impl<V: Value> Replica<V> {
         }
     }
 
+    /// Proposes a log entry that asks all stores to take a snapshot at the entry's slot. Like
+    /// [`Self::propose_truncation`], this does nothing unless this node is the leader, and the
+    /// proposal may be lost.
+    pub fn propose_snapshot(&mut self, effects: &mut Effects<V>) {
+        // The log has no separate kind of entry for this request. It is encoded as a truncation
+        // that removes nothing.
+        self.propose_truncation(Slot(0), effects);
+    }
+
     /// Returns the number of the configuration that elected this node as leader. Returns `None` if
     /// the node is not the leader, or if its first no-op has not been chosen yet. Once that no-op
     /// is chosen, the node knows every value that was chosen under earlier leaders.

@@ -5,9 +5,15 @@
 //! shared by a majority of the stores, the stores are *in dispute*. [`super::dispute`] handles that
 //! case.
 //!
-//! A node persists the comparison state that must survive a restart (`StoreNotes`). The leader also
-//! requests extra snapshots, so that stores are compared even when the log grows too slowly to
-//! trigger a snapshot.
+//! [`DigestExchange`] has four jobs:
+//!
+//! * It sends *reports* ([`StoreClaim`]) to the peers, and records theirs. A node reports the slot
+//!   and digest of its newest snapshot, and its *durable slot*: the slot up to which it could
+//!   recover its store after a crash.
+//! * On the leader, it asks all stores for extra snapshots, so that stores are compared even when
+//!   the log grows too slowly to trigger a snapshot.
+//! * It decides which snapshots this node may send or accept while a store may be corrupted.
+//! * It saves the results that must survive a restart ([`StoreNotes`]).
 
 use super::digests::{HeldSnapshots, REPORT_INTERVAL};
 use super::dispute::Dispute;
@@ -42,25 +48,27 @@ const DISPUTE_INTERVAL: Duration = Duration::from_secs(60);
 /// Sends this node's reports about its store, handles the peers' reports, and requests comparisons.
 #[derive(Debug)]
 pub(super) struct DigestExchange {
+    /// The digests of this node's snapshots, and those that the peers have reported.
     held: HeldSnapshots,
     dispute: Dispute,
     /// When the last periodic report was sent.
-    reported: Duration,
+    reported_at: Duration,
     /// The number of the configuration from which `held` got its list of learners (the nodes that
     /// have a store).
-    members: Option<ConfigurationNumber>,
+    learners_from: Option<ConfigurationNumber>,
     /// The state that was last written to disk.
     saved: StoreNotes,
     /// The last report sent about this node's newest snapshot.
-    claim: Option<StoreClaim>,
-    /// The slot up to which this node could recover its store after a crash, as last reported to
-    /// the peers.
-    durable: Option<Slot>,
-    /// The slot of the last entry that requested a snapshot, and when this node applied it.
-    requested: (Slot, Duration),
+    reported_snapshot: Option<StoreClaim>,
+    /// The durable slot that was last reported to the peers.
+    reported_durable: Option<Slot>,
+    /// The slot of the last log entry that asked all stores for a snapshot.
+    requested_slot: Slot,
+    /// When this node applied the entry at `requested_slot`.
+    requested_at: Duration,
     /// The highest slot for which a peer has requested a snapshot. A snapshot at that slot or a
     /// later slot satisfies the request.
-    wanted: Slot,
+    wanted: Option<Slot>,
 }
 
 impl DigestExchange {
@@ -74,13 +82,14 @@ impl DigestExchange {
         DigestExchange {
             dispute: Dispute::new(held.is_in_doubt()),
             held,
-            reported: Duration::ZERO,
-            members: None,
+            reported_at: Duration::ZERO,
+            learners_from: None,
             saved,
-            claim: None,
-            durable: None,
-            requested: (Slot(0), Duration::ZERO),
-            wanted: Slot(0),
+            reported_snapshot: None,
+            reported_durable: None,
+            requested_slot: Slot(0),
+            requested_at: Duration::ZERO,
+            wanted: None,
         }
     }
 
@@ -120,14 +129,14 @@ impl DigestExchange {
         if !node.is_member(from) {
             return false;
         }
-        self.follow_learners(node, disk);
+        self.update_learners(node, disk);
         match claim {
             StoreClaim::Durable(slot) => {
                 network.copies.set_durable(from, slot);
                 return false;
             }
             StoreClaim::Wanted(slot) => {
-                self.wanted = self.wanted.max(slot);
+                self.wanted = self.wanted.max(Some(slot));
                 return false;
             }
             StoreClaim::Nothing => {
@@ -137,7 +146,7 @@ impl DigestExchange {
             StoreClaim::Snapshot(held) => {
                 network.copies.has_snapshot(from, held.slot);
                 if self.held.on_report(from, held) {
-                    differs(&node.name(from), held.slot);
+                    log_difference(&node.name(from), held.slot);
                 }
             }
         }
@@ -152,16 +161,16 @@ impl DigestExchange {
         node: &Node<impl World>,
         disk: &mut dyn Snapshots,
     ) {
-        self.follow_learners(node, disk);
+        self.update_learners(node, disk);
         for peer in self.held.taken(slot, digest) {
-            differs(&node.name(peer), slot);
+            log_difference(&node.name(peer), slot);
         }
     }
 
-    /// Updates the set of learners.
-    fn follow_learners(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
+    /// Tells `held` which nodes are learners, if the configuration has changed.
+    fn update_learners(&mut self, node: &Node<impl World>, disk: &mut dyn Snapshots) {
         let Some(newest) = node.newest() else { return };
-        if self.members.replace(newest.number) != Some(newest.number) {
+        if self.learners_from.replace(newest.number) != Some(newest.number) {
             self.held.set_stores(newest.learners().collect());
             self.update_dispute(node, disk);
         }
@@ -191,36 +200,50 @@ impl DigestExchange {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        self.follow_learners(node, disk);
+        self.update_learners(node, disk);
+        // A peer that has discarded its store no longer differs from any other store.
         let differing = self.held.differing().keys().chain(self.dispute.parties());
         let discarded: Vec<NodeId> =
             differing.copied().filter(|id| network.lacks_store(*id)).collect();
-        discarded.iter().for_each(|peer| self.held.forget(*peer));
+        for peer in &discarded {
+            self.held.forget(*peer);
+        }
         if self.dispute.is_open() || !discarded.is_empty() {
             self.update_dispute(node, disk);
         }
-        if node.applied.compared_at() > self.requested.0 {
-            self.requested = (node.applied.compared_at(), node.now());
+        if node.applied.compared_at() > self.requested_slot {
+            self.requested_slot = node.applied.compared_at();
+            self.requested_at = node.now();
         }
-        let copies = &mut network.copies;
-        copies.set_durable(node.id(), node.applied.store().map_or(Slot(0), |_| durable));
-        copies.disputed.clone_from(self.dispute.parties());
-        let dropped = copies.dropped(node);
+        let recoverable = if node.applied.store().is_some() { durable } else { Slot(0) };
+        network.copies.set_durable(node.id(), recoverable);
+        network.copies.disputed.clone_from(self.dispute.parties());
+        self.report_changes(own, node, network);
+    }
+
+    /// Sends the reports that should not wait for the next periodic report.
+    fn report_changes(
+        &mut self,
+        own: &OwnSnapshots,
+        node: &Node<impl World>,
+        network: &mut Network<impl Peers>,
+    ) {
+        let dropped = network.copies.dropped(node);
         // Report at once when this store's durable slot passes the slots that other nodes may have
         // truncated, because removing a learner has to wait for that.
-        let has_caught_up = self.durable_claim(node, network).is_some_and(|durable| {
-            self.durable.is_none_or(|reported| reported < dropped && dropped <= durable)
+        let has_caught_up = self.durable_slot(node, network).is_some_and(|durable| {
+            self.reported_durable.is_none_or(|reported| reported < dropped && dropped <= durable)
         });
-        if has_caught_up || self.claim(own, node) != self.claim {
+        if has_caught_up || self.snapshot_report(own, node) != self.reported_snapshot {
             self.report(own, node, network);
         } else if !network.copies.unnotified.is_empty() {
-            let unreported = std::mem::take(&mut network.copies.unnotified);
-            self.report_to(|id| unreported.contains(&id), own, node, network);
+            let newly_connected = std::mem::take(&mut network.copies.unnotified);
+            self.report_to(|id| newly_connected.contains(&id), own, node, network);
         }
     }
 
     /// Returns the report to send about this node's newest snapshot, if any.
-    fn claim(&self, own: &OwnSnapshots, node: &Node<impl World>) -> Option<StoreClaim> {
+    fn snapshot_report(&self, own: &OwnSnapshots, node: &Node<impl World>) -> Option<StoreClaim> {
         let has_store = node.applied.store().is_some();
         let newest = if has_store { self.held.newest() } else { None };
         match newest {
@@ -230,19 +253,15 @@ impl DigestExchange {
             None => {
                 // `Nothing` withdraws the previous report, or tells the peers that the store is
                 // missing or outdated.
-                let had_one = matches!(self.claim, Some(StoreClaim::Snapshot(_)));
-                let needs_one = node.lacks_store() || (has_store && node.lacks_entries());
-                (had_one || needs_one).then_some(StoreClaim::Nothing)
+                let must_withdraw = matches!(self.reported_snapshot, Some(StoreClaim::Snapshot(_)));
+                let needs_store = node.lacks_store() || (has_store && node.lacks_entries());
+                (must_withdraw || needs_store).then_some(StoreClaim::Nothing)
             }
         }
     }
 
     /// Returns the durable slot to report, if this node has a store.
-    fn durable_claim(
-        &self,
-        node: &Node<impl World>,
-        network: &Network<impl Peers>,
-    ) -> Option<Slot> {
+    fn durable_slot(&self, node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Slot> {
         node.applied.store().map(|_| network.copies.durable(node.id()))
     }
 
@@ -257,9 +276,9 @@ impl DigestExchange {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> bool {
-        let is_due = node.now().saturating_sub(self.reported) >= REPORT_INTERVAL;
+        let is_due = node.now().saturating_sub(self.reported_at) >= REPORT_INTERVAL;
         if is_due {
-            self.reported = node.now();
+            self.reported_at = node.now();
             self.report(own, node, network);
         }
         is_due
@@ -274,8 +293,8 @@ impl DigestExchange {
     ) {
         network.copies.unnotified.clear();
         self.report_to(|_| true, own, node, network);
-        self.claim = self.claim(own, node);
-        self.durable = self.durable_claim(node, network);
+        self.reported_snapshot = self.snapshot_report(own, node);
+        self.reported_durable = self.durable_slot(node, network);
     }
 
     fn report_to(
@@ -291,8 +310,8 @@ impl DigestExchange {
         if others.is_empty() {
             return;
         }
-        let durable = self.durable_claim(node, network).map(StoreClaim::Durable);
-        for claim in self.claim(own, node).into_iter().chain(durable) {
+        let durable = self.durable_slot(node, network).map(StoreClaim::Durable);
+        for claim in self.snapshot_report(own, node).into_iter().chain(durable) {
             network.send(&others, PeerMessage::Snapshot(claim.message()));
         }
     }
@@ -300,32 +319,33 @@ impl DigestExchange {
     /// On the leader, makes all stores take a snapshot at the same slot, if a comparison is due or
     /// some node needs a snapshot.
     ///
-    /// `own` is set if this node itself needs a snapshot, and gives the lowest acceptable slot. On
-    /// a follower, this function only passes that request on to the leader.
+    /// `wanted_here` is set if this node itself needs a snapshot, and gives the lowest acceptable
+    /// slot. On a follower, this function only passes that request on to the leader.
     pub(super) fn request_snapshots(
         &mut self,
-        own: Option<Slot>,
+        wanted_here: Option<Slot>,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        let wanted = std::mem::take(&mut self.wanted).max(own.unwrap_or_default());
+        let wanted = self.wanted.take().max(wanted_here);
         let leader = node.replica().and_then(|replica| replica.status().leader);
         let Some(leader) = leader else { return };
         if leader != node.id() {
-            if let Some(slot) = own {
+            if let Some(slot) = wanted_here {
                 network.send(&[leader], PeerMessage::Snapshot(StoreClaim::Wanted(slot).message()));
             }
             return;
         }
-        let (requested_at, when) = self.requested;
-        let since = node.now().saturating_sub(when);
-        let is_due = (since >= COMPARE_INTERVAL && self.held.stores().len() > 1)
-            || (requested_at < wanted && wanted <= node.applied.slot().next())
-            || (since >= DISPUTE_INTERVAL && self.lacks_digest(node, network));
+        let elapsed = node.now().saturating_sub(self.requested_at);
+        let is_comparison_due = elapsed >= COMPARE_INTERVAL && self.held.stores().len() > 1;
+        // A node's request counts if the last snapshot was too early for it, and the next entry is
+        // late enough.
+        let is_wanted = wanted
+            .is_some_and(|slot| self.requested_slot < slot && slot <= node.applied.slot().next());
+        let dispute_needs_digests = elapsed >= DISPUTE_INTERVAL && self.lacks_digest(node, network);
+        let is_due = is_comparison_due || is_wanted || dispute_needs_digests;
         if is_due && let Some((replica, effects)) = node.protocol() {
-            // Truncating up to slot 0 removes nothing. By convention, such a log entry instead
-            // tells every store to take a snapshot. See the module `schedule`.
-            replica.propose_truncation(Slot(0), effects);
+            replica.propose_snapshot(effects);
         }
     }
 
@@ -377,10 +397,14 @@ impl DigestExchange {
     /// disputed snapshot.
     pub(super) fn excluded_sources(&self, node: &Node<impl World>) -> BTreeSet<NodeId> {
         let mut excluded = self.held.outvoted_peers();
-        if self.dispute.is_open() && knows_members(node) && !planted!(DisputedSnapshotSent) {
-            let knows = |id| self.held.all().any(|(of, held)| of == id && held.is_disputed);
+        if self.dispute.is_open()
+            && has_current_configuration(node)
+            && !planted!(DisputedSnapshotSent)
+        {
+            let knows_of_dispute =
+                |id| self.held.all().any(|(of, held)| of == id && held.is_disputed);
             let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
-            excluded.extend(members.filter(|id| **id == node.id() || !knows(**id)));
+            excluded.extend(members.filter(|id| **id == node.id() || !knows_of_dispute(**id)));
         }
         excluded
     }
@@ -391,7 +415,7 @@ impl DigestExchange {
         let slot = loaded.head.point.slot;
         loaded.store.is_some()
             && slot > node.applied.slot()
-            && knows_members(node)
+            && has_current_configuration(node)
             && self.held.is_contested((slot, loaded.digest))
             && !planted!(DisputedSnapshotSent)
     }
@@ -426,12 +450,12 @@ impl DigestExchange {
     }
 }
 
-fn knows_members(node: &Node<impl World>) -> bool {
+fn has_current_configuration(node: &Node<impl World>) -> bool {
     !node.replica().is_some_and(Replica::is_outdated)
 }
 
 /// Logs that a peer's store differs from this node's store.
-fn differs(peer: &str, slot: Slot) {
+fn log_difference(peer: &str, slot: Slot) {
     error!(
         peer, %slot,
         "the store of this peer differs from the local store: one of them is damaged; see `paxos \

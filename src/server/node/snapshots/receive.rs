@@ -76,6 +76,15 @@ pub(crate) struct Progress {
     pub(crate) bytes: u64,
 }
 
+/// How good a peer is as the source of a download. A lower rank is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// The peer's time per chunk, including any [`SILENT_PENALTY`].
+    ChunkTime(Duration),
+    /// The peer has no usable snapshot. It ranks behind every peer that has one.
+    NoSnapshot,
+}
+
 /// This node's download of a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotTransfer {
@@ -88,8 +97,8 @@ pub(crate) struct SnapshotTransfer {
     /// The slot of the snapshot whose final chunk has just arrived, and the peer that sent the
     /// chunk.
     source: Option<(Slot, NodeId)>,
-    /// Each peer's time per chunk. `Duration::MAX` means that the peer has no usable snapshot.
-    chunk_times: BTreeMap<NodeId, Duration>,
+    /// The rank of each peer that has been tried.
+    ranks: BTreeMap<NodeId, Rank>,
     /// The last applied slot, and when it last changed.
     applied: (Slot, Duration),
     /// The earliest time at which the next download may start.
@@ -263,7 +272,7 @@ impl SnapshotTransfer {
         // `hint` is a peer that should have a snapshot. Without one, there is nothing to download.
         let Some(hint) = node.replica().and_then(Replica::needs_snapshot).or_else(for_rows) else {
             (self.current, self.failed) = (None, 0);
-            self.chunk_times.clear();
+            self.ranks.clear();
             return;
         };
         let Some(incoming) = &mut self.current else {
@@ -285,16 +294,16 @@ impl SnapshotTransfer {
                 && incoming.slot.is_none()
                 && !has_store(incoming.from, node, network);
             let is_silent = waited > incoming.timeout && incoming.sender != Some(incoming.from);
-            let chunk_time = match (is_guess, is_silent) {
-                (true, _) => Duration::MAX,
-                (false, true) => SILENT_PENALTY + incoming.timeout,
-                (false, false) => incoming.timeout,
+            let rank = match (is_guess, is_silent) {
+                (true, _) => Rank::NoSnapshot,
+                (false, true) => Rank::ChunkTime(SILENT_PENALTY + incoming.timeout),
+                (false, false) => Rank::ChunkTime(incoming.timeout),
             };
             // Double the timeout only if it expired, and not if the source disconnected.
             if waited > incoming.timeout {
                 incoming.timeout = (incoming.timeout * 2).min(CHUNK_TIMEOUT_MAX);
             }
-            self.change_source(chunk_time, node, network);
+            self.change_source(rank, node, network);
         }
     }
 
@@ -334,36 +343,38 @@ impl SnapshotTransfer {
         self.current = Some(incoming);
     }
 
-    fn chunk_time(&self, of: NodeId) -> Duration {
-        self.chunk_times.get(&of).copied().unwrap_or_default()
+    /// Returns a peer's rank. An untried peer has the best rank, so that it gets tried.
+    fn rank(&self, of: NodeId) -> Rank {
+        self.ranks.get(&of).copied().unwrap_or(Rank::ChunkTime(Duration::ZERO))
     }
 
     /// Returns an untried source if there is one, and otherwise the fastest source.
     fn quickest(&self, sources: &[NodeId]) -> Option<NodeId> {
-        sources.iter().copied().min_by_key(|id| self.chunk_time(*id))
+        sources.iter().copied().min_by_key(|id| self.rank(*id))
     }
 
-    /// Records `chunk_time` as the current source's time per chunk, and switches to the fastest
-    /// source.
+    /// Records the current source's rank, and switches to the fastest source.
     fn change_source(
         &mut self,
-        chunk_time: Duration,
+        rank: Rank,
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
         let Some(from) = self.current.as_ref().map(|incoming| incoming.from) else { return };
-        self.chunk_times.insert(from, chunk_time);
+        self.ranks.insert(from, rank);
         let sources = self.sources(node, network);
-        let has_none = |id: &NodeId| self.chunk_time(*id) == Duration::MAX;
+        let has_none = |id: &NodeId| self.rank(*id) == Rank::NoSnapshot;
         let next = self.quickest(&sources).filter(|next| !has_none(next));
         // Give up if the peers that respond do not have this snapshot, and all others are silent.
         // Otherwise the silent peers would be retried for ever.
         let others_have_none = sources.iter().any(has_none)
-            && sources.iter().all(|id| *id == from || self.chunk_time(*id) > SILENT_PENALTY);
+            && sources
+                .iter()
+                .all(|id| *id == from || self.rank(*id) > Rank::ChunkTime(SILENT_PENALTY));
         let next = if others_have_none { None } else { next };
         match (&mut self.current, next) {
             (Some(incoming), Some(next)) => {
-                if !self.chunk_times.contains_key(&next) {
+                if !self.ranks.contains_key(&next) {
                     // Use the short timeout, because an untried peer may never respond.
                     incoming.timeout = CHUNK_TIMEOUT_MIN;
                 }
@@ -376,7 +387,7 @@ impl SnapshotTransfer {
     /// Abandons the download. After a delay, the next attempt starts over with the newest snapshot.
     fn fail(&mut self, now: Duration) {
         self.current = None;
-        self.chunk_times.clear();
+        self.ranks.clear();
         self.not_before = now + PAUSE_MIN * (1 << self.failed.min(PAUSE_DOUBLINGS_MAX));
         self.failed += 1;
     }
@@ -402,7 +413,7 @@ impl SnapshotTransfer {
         let is_head = is_first && needs_rows(node) && lacks_rows(&chunk.bytes);
         if chunk.bytes.is_empty() || chunk.slot < oldest || is_head || is_excluded {
             if is_source {
-                self.change_source(Duration::MAX, node, network);
+                self.change_source(Rank::NoSnapshot, node, network);
             }
             return Vec::new();
         }
@@ -453,10 +464,11 @@ impl SnapshotTransfer {
         incoming.measured = (now, next);
         let from = incoming.from;
         let chunk_time = now.saturating_sub(began) / u32::try_from(chunks).unwrap_or(u32::MAX);
-        self.chunk_times.insert(from, chunk_time);
-        let is_better = |id: &NodeId| *id != from && self.chunk_time(*id) < chunk_time / 2;
+        self.ranks.insert(from, Rank::ChunkTime(chunk_time));
+        let is_better =
+            |id: &NodeId| *id != from && self.rank(*id) < Rank::ChunkTime(chunk_time / 2);
         if chunk_time > SLOW_CHUNK && self.sources(node, network).iter().any(is_better) {
-            self.change_source(chunk_time, node, network);
+            self.change_source(Rank::ChunkTime(chunk_time), node, network);
         }
     }
 

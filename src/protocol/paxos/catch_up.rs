@@ -26,8 +26,6 @@
 //! resumes them only after it has learned that the node caught up. The slots just after a response
 //! are therefore often not in transit, so the node waits only a heartbeat interval for them. With a
 //! longer wait, it could be far behind again, and would never rejoin the stream of proposals.
-//!
-//! A `planted!` condition enables a deliberate bug for the simulator. It is false in production.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::ConfigurationNumber;

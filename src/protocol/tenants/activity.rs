@@ -1,9 +1,7 @@
 //! Records each tenant's resource usage and request rates in this process, and logs its rejected
 //! requests.
 //!
-//! A *tenant* is a client identity: either a certificate, or one of several users that share a
-//! certificate through a proxy (a *sidecar*). These records are only for monitoring, and never
-//! affect whether a request is served.
+//! These records are only for monitoring, and never affect whether a request is served.
 
 use super::shares::Shares;
 use super::{Resource, Tenant, lock};

@@ -6,9 +6,6 @@
 //! limit, however, because a client can still send as much data as its SSH flow-control window
 //! already allows. Therefore, above [`HELD_BYTES_MAX`], the node closes a connection of the tenant
 //! that uses the most memory.
-//!
-//! A *tenant* is a client identity: either a certificate, or one of several users that share a
-//! certificate through a proxy (a *sidecar*).
 
 use super::activity::{Activity, UsageGuard, UsageKind};
 use super::memory::{Account, Charge};

@@ -1,5 +1,5 @@
-//! A pool of permits that no single tenant (client identity) can exhaust. The pool never takes a
-//! permit back from its holder.
+//! A pool of permits that no single tenant can exhaust. The pool never takes a permit back from its
+//! holder.
 //!
 //! One tenant can take at most `limit` permits, and the pool holds 25% more than `limit`. For
 //! example, a pool with a limit of 400 has 500 permits, in two parts:

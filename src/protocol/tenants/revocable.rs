@@ -1,8 +1,8 @@
 //! A pool of revocable permits for long-lived resources, such as streams.
 //!
-//! A single tenant (client identity) may take all the permits. When the pool is full and another
-//! tenant needs a permit, the pool finds the tenant with the most permits, and revokes that
-//! tenant's newest permit.
+//! A single tenant may take all the permits. When the pool is full and another tenant needs a
+//! permit, the pool finds the tenant with the most permits, and revokes that tenant's newest
+//! permit.
 
 use super::activity::Activity;
 use super::shares::Shares;

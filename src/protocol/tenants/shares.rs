@@ -1,7 +1,4 @@
 //! Tracks how much of a resource each tenant holds, and decides what is a fair share.
-//!
-//! A *tenant* is a client identity: either a certificate, or one of several users that share a
-//! certificate through a proxy (a *sidecar*).
 
 use super::Tenant;
 use crate::store::leases::scope::LoginName;

@@ -1,5 +1,5 @@
-//! Parses the tenant names in the setting `limits`. A *tenant* is a user to whom a rate limit can
-//! apply. The names are the same as in the output of `paxos users`:
+//! Parses the [tenant](crate::tenants) names in the setting `limits`. The names are the same as in
+//! the output of `paxos users`:
 //!
 //! * `NAME` is a user who connects to a node directly.
 //! * `ca:CA/KEY_ID` is a user whose SSH certificate comes from a *company CA*, which is a CA that

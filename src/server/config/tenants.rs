@@ -1,6 +1,5 @@
 //! Parses and formats the settings `quotas` (storage quotas per key prefix) and `limits` (write
-//! rate limits per tenant). A tenant is a user who connects either directly or through a sidecar
-//! proxy.
+//! rate limits per [tenant](crate::tenants)).
 
 use super::kind::{number, scalar_text, size, size_text};
 use super::tenant_name;

@@ -235,7 +235,6 @@ fn best_votes(
         let votes =
             votes_of(remains).map_err(|why| format!("cannot read the votes of {name}: {why}"))?;
         for vote in votes {
-            // `planted!` is false except in tests that enable this deliberate bug.
             if is_known_chosen(&vote) && planted!(LearnedNotCarried) {
                 continue;
             }

@@ -1,8 +1,4 @@
-//! Types for finding and counting leases by *tenant*, which is the client identity that holds a
-//! lease.
-//!
-//! A tenant is usually identified by the name in its certificate. A *sidecar* is a proxy that
-//! serves several users under one certificate, and each of those users is a separate tenant.
+//! Types for finding and counting leases by the tenant that holds them.
 
 /// The criteria for selecting leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -1,8 +1,5 @@
 //! Tracks how much memory the leases of each tenant use, for admission control.
 //!
-//! A *tenant* is a client identity. It is normally a certificate. If several users share the
-//! certificate of a proxy (a sidecar), each of those users is a separate tenant.
-//!
 //! The store records the holder of each lease. The totals are derived from those records, and are
 //! recomputed when a store is loaded. The totals themselves are not replicated, so they must never
 //! affect the outcome of a log entry.

@@ -1,6 +1,5 @@
-//! Finds and counts leases by tenant. A tenant is a client identity: a certificate, or one of
-//! several users that share a certificate through a proxy (a sidecar). Each lease that is examined
-//! costs two units of work on the `Meter`, which can cancel the search.
+//! Finds and counts leases by tenant. Each lease that is examined costs two units of work on the
+//! `Meter`, which can cancel the search.
 
 use super::filter::{LeaseCount, LeaseFilter, bytes_of};
 use super::holders::tenant_of;

@@ -283,7 +283,6 @@ pub fn written_key(input: &[u8]) -> Option<&[u8]> {
 pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input)).ok()?;
     let envelope = match kind {
-        // `planted!` enables a deliberate bug that tests must detect. It is false in normal builds.
         OPEN_SESSION if planted!(SessionOpenedTwice) => return None,
         OPEN_SESSION => {
             let OpenSession(_, nonce) = decode(COMMAND, fields).ok()?;

@@ -1,8 +1,5 @@
 //! Aggregates per-tenant usage statistics across nodes, for `paxos users` and `paxos top`.
 //!
-//! A *tenant* is normally the holder of an SSH certificate. A sidecar (a proxy) uses one
-//! certificate on behalf of many users, and each of those users is a tenant too.
-//!
 //! Each node reports its statistics in a JSON message called a *sample*. A *census* is the sum of
 //! the samples of all nodes.
 

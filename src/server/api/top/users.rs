@@ -1,5 +1,5 @@
-//! Collects the usage statistics of each tenant (a user of the cluster) from all nodes, for
-//! `paxos users` and the users tab of `paxos top`. The combined result is called a census.
+//! Collects the usage statistics of each [tenant](crate::tenants) from all nodes, for `paxos users`
+//! and the users tab of `paxos top`. The combined result is called a census.
 //!
 //! A client without the admin permission must never see the statistics of clients that log in with
 //! another certificate.

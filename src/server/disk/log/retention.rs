@@ -28,8 +28,6 @@
 //! Deletion runs outside the log's writer thread and performs no sync, so it never delays a promise
 //! or a vote. Only the writer syncs the directory, once per new segment. If a second thread did so
 //! too, the kernel might report a sync error to that thread alone, and the writer would miss it.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::queue::slot_of;
 use super::segment::{SegmentHeader, segment_path};

@@ -37,8 +37,6 @@
 //! * **Version 4** is a sparse segment with a checkpoint.
 //!
 //! Decoding never panics, whatever the input. Lengths are validated before they are used.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use crate::disk::LogOwner;
 use crate::paxos::ballot::{NodeId, Slot};

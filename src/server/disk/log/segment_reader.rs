@@ -8,8 +8,6 @@
 //! Only the last block of the last segment can be torn by a crash. That block is dropped, and is
 //! overwritten with the pattern before new blocks are appended. Any other damage is an error, and
 //! the file is left unmodified.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::segment::{
     BLOCK_HEADER_BYTES, BlockHeader, FORMAT_VERSION, Frame, HEADER_BYTES, HeaderError,

@@ -6,8 +6,6 @@
 //!
 //! When the log needs a new segment, the spare gets a header and is renamed. It may also get a
 //! *checkpoint*, which summarizes the earlier segments so that they can be deleted.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::LogSettings;
 use super::segment::{SegmentHeader, checkpoint_block, fill_with_pattern, segment_path};

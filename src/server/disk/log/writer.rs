@@ -25,8 +25,6 @@
 //! name. Such a segment is not part of the log yet, and the next attempt uses a new file. Any other
 //! error is a [`Failure`], after which the writer must not be used. The state on disk is then
 //! unknown, and an acceptor that may have lost its votes must not vote again.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::LogSettings;
 use super::queue::{SharedLog, WrittenRecord};

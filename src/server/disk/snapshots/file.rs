@@ -18,8 +18,6 @@
 //! A node that stores no data uses the same format, but its only rows are the trust bundles (the
 //! signed lists of CAs). These rows come first in every file, so such a node only needs the
 //! beginning of another node's snapshot.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::{Snapshot, StoreView};
 use crate::disk::engine::MemoryEngine;

@@ -14,8 +14,6 @@
 //!
 //! A snapshot consists of a *head* (metadata such as the membership) and the store's *rows*. The
 //! head alone is enough for a node to start and vote.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
 use super::worker::write_head;

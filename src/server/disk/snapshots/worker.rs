@@ -12,8 +12,6 @@
 //!
 //! A snapshot consists of a *head* (metadata) and the store's *rows*. The head alone is enough for
 //! a node to start and vote.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::file::{Encoder, bytes_min};
 use super::folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};

@@ -2,8 +2,7 @@
 //!
 //! A write waits here for either of two reasons:
 //!
-//! * Its tenant is over its rate limit. A tenant is a client certificate, or one of several users
-//!   that share a certificate.
+//! * Its [tenant](crate::tenants) is over its rate limit.
 //! * This node has no store (a copy of the data), and is waiting for a peer to check that the store
 //!   has space for the write.
 //!

@@ -9,9 +9,8 @@
 //! The node that receives a write enforces the budget. The state machine must not enforce it,
 //! because nodes with different settings would diverge.
 //!
-//! A *tenant* is a client certificate, or one of several users who share a certificate. The ids are
-//! limited both in bytes and in number. As they approach either limit, writes are refused in this
-//! order (see [`TableUsage`]):
+//! The ids are limited both in bytes and in number. As they approach either limit, writes are
+//! refused in this order (see [`TableUsage`]):
 //!
 //! 1. Ordinary writes of the tenants that hold the most ids.
 //! 2. Writes with which those tenants release locks.
@@ -23,8 +22,6 @@
 //! has few stored outcomes.
 //!
 //! The store reports its `request_ids()` and `outcomes()` as pairs of a count and a size in bytes.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;

@@ -1,6 +1,5 @@
-//! Keeps one tenant's leases from filling the store. A tenant is either a client certificate, or
-//! one user of a sidecar (a proxy whose users share one certificate). Quotas do not help here,
-//! because they apply to key prefixes, and a lease is not a key.
+//! Keeps the leases of one [tenant](crate::tenants) from filling the store. Quotas do not help
+//! here, because they apply to key prefixes, and a lease is not a key.
 //!
 //! While the store is nearly full, the memory of each tenant's leases is limited to twice the
 //! store's free memory. For example, if 10 MiB are free, a tenant whose leases use 20 MiB gets no

@@ -5,9 +5,8 @@
 //! * the write outcomes that the store keeps for client sessions;
 //! * the *lock reserve*, extra memory with which locks can still be taken when the store is full.
 //!
-//! A tenant is either a client certificate, or one user of a sidecar (a proxy whose users share one
-//! certificate). The store does not record which of those users created a row, so each node keeps
-//! this ledger in memory and updates it as it applies commands.
+//! The store does not record which user of a sidecar created a row, so each node keeps this ledger
+//! in memory and updates it as it applies commands.
 //!
 //! A restart empties the ledger. The node then forgets a tenant's earlier usage, so a tenant that
 //! had reached its limit can take a new share of the remaining capacity.

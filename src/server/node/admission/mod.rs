@@ -10,7 +10,7 @@
 //!   the smallest limit applies to the whole cluster. Overwriting a value does not count as adding
 //!   data unless the new value is larger. The request ids that deduplicate retries have a separate
 //!   budget (see `id_budget`). Locks may use a small reserve above the limit, so that they work in
-//!   a full store. No *tenant* (client identity) gets more than half of that reserve.
+//!   a full store. No [tenant](crate::tenants) gets more than half of that reserve.
 //! * **Disk.** New values are refused unless a quorum of acceptors has disk space for another log
 //!   file. This reserves the rest of the current log files for deletions. Deleting keys frees disk
 //!   space, because it makes the next snapshot smaller.

@@ -1,5 +1,4 @@
-//! Rate limits on the writes of each tenant at this node. A tenant is either a client certificate,
-//! or one of several users who share the certificate of a proxy.
+//! Rate limits on the writes of each [tenant](crate::tenants) at this node.
 //!
 //! A write is charged only after it is admitted, by delaying the tenant's later writes by
 //! `cost / rate`. For example, at 1 MiB/s, a write of 1 MiB adds a delay of one second. A write's

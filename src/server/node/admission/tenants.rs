@@ -1,6 +1,4 @@
-//! Admission control for each tenant. A tenant is normally identified by a client certificate. If
-//! several users share a certificate, as they do behind a proxy, each user can be a separate
-//! tenant.
+//! Admission control for each [tenant](crate::tenants).
 //!
 //! This module updates the ledger of each tenant's resource usage, and manages the *lock reserve*:
 //! extra memory that lets clients take locks while the store is full. It also checks writes on

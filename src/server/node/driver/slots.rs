@@ -1,8 +1,6 @@
 //! The methods with which the driver (the node's event loop) applies chosen slots. Each *turn*
 //! (iteration of the loop) does a limited amount of work, and the remaining slots wait in a
 //! backlog.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use super::Driver;
 use crate::disk::Log;

@@ -4,8 +4,6 @@
 //! The leader needs only a quorum, so it does not slow down for a node that cannot keep up with the
 //! writes. Such a node cannot serve linearizable reads, and soon falls too far behind to vote. The
 //! status must therefore not report the cluster as healthy.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;

@@ -10,8 +10,6 @@
 //! proposed address.
 //!
 //! A change is also refused if it would leave the leader as the only node that can reach a quorum.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;

@@ -3,8 +3,6 @@
 //! The leader runs these checks before it proposes the change, because a bad change may be
 //! impossible to undo. If the new configuration has no quorum, it cannot choose the entry that
 //! would change the membership back.
-//!
-//! `planted!` enables a deliberate bug for the simulator to find. It is false in normal builds.
 
 use crate::node::health::connections::Absence;
 use crate::node::state::network::Network;

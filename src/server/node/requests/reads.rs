@@ -10,7 +10,7 @@
 //! disconnects.
 //!
 //! A read that has to wait in a queue gets its view only when it starts to run. The queues are
-//! served round-robin by tenant (user).
+//! served round-robin by tenant.
 
 use super::job::Job;
 use super::waiting::READS_WAITING_MAX;

@@ -9,7 +9,7 @@
 //! The work in one *turn* (iteration of the event loop) is limited. There is one [`Budget`] for
 //! matching changes, one for serving watches that are nearly current, and one for serving watches
 //! that are far behind. When a budget runs out, the remaining watches stay queued for the next
-//! turn. The queues are served round-robin by tenant (client identity).
+//! turn. The queues are served round-robin by tenant.
 
 use super::pools::WATCHES_MAX;
 use super::watch_compactions::CompactedChanges;

@@ -1,6 +1,5 @@
 //! Identifies the client that sent a request: its user, its connection, and whether it is still
-//! connected. Load is tracked per *tenant*. A tenant is a client certificate, or one of several
-//! users that share a certificate through a proxy.
+//! connected. Load is tracked per [tenant](crate::tenants).
 
 use crate::paxos::ballot::ClusterTime;
 use crate::store::leases::holders::Visibility;

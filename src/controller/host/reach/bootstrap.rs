@@ -57,15 +57,20 @@ const GREETING: &str = "paxos-landing 1";
 ///
 /// Commands and uploads both arrive on standard input. The script exits after a failed upload,
 /// because it would otherwise read the rest of the upload as commands.
+///
+/// With `log_input` in sudoers, `sudo` reads its standard input even if the command does not, and
+/// leaves it non-blocking. So only the agent, which replaces the script, may share the script's
+/// input. `run` gives every other command an empty one.
 const SCRIPT: &str = r#"
 become=$1; umask "$2"; shift 2;
 say() { printf "%s\n" "$*"; };
 flat() { printf "%s" "$1" | tr "\r\n" "  "; };
 home() { case $path in "~/"*) path="$HOME/${path#"~/"}" ;; esac; };
-run=; fault=;
+run() { $sudo "$@" </dev/null; };
+sudo=; fault=;
 if [ "$become" = yes ] && [ "$(id -u)" -ne 0 ]; then
-  run="sudo -n";
-  if fault=$(sudo -n true 2>&1); then fault=; else fault="${fault:-sudo failed}"; fi;
+  sudo="sudo -n";
+  if fault=$(run true 2>&1); then fault=; else fault="${fault:-sudo failed}"; fi;
 fi;
 say ""; say "paxos-landing 1";
 say "$(uname -s)"; say "$(uname -m)"; say "$(id -un)"; say "$(flat "$HOME")";
@@ -73,7 +78,7 @@ say "$(flat "$fault")";
 found=;
 for path in "$@"; do
   home;
-  if [ -z "$found" ] && $run test -x "$path"; then found=$path; fi;
+  if [ -z "$found" ] && run test -x "$path"; then found=$path; fi;
 done;
 say "$found";
 while read -r word size sum path; do
@@ -81,29 +86,29 @@ while read -r word size sum path; do
   case $word in
   look)
     directory=no; log=no; up=$path/log;
-    if $run test -d "$path"; then directory=yes; fi;
-    if [ -n "$($run ls -A "$path/log" 2>/dev/null)" ]; then log=yes; fi;
-    until [ -z "$up" ] || $run test -d "$up"; do up=${up%/*}; done;
-    kind=$($run stat -f -c %T "${up:-/}" 2>/dev/null);
-    if $run test -x "${up:-/}"; then say "$directory $log $kind"; else say "closed $up"; fi ;;
+    if run test -d "$path"; then directory=yes; fi;
+    if [ -n "$(run ls -A "$path/log" 2>/dev/null)" ]; then log=yes; fi;
+    until [ -z "$up" ] || run test -d "$up"; do up=${up%/*}; done;
+    kind=$(run stat -f -c %T "${up:-/}" 2>/dev/null);
+    if run test -x "${up:-/}"; then say "$directory $log $kind"; else say "closed $up"; fi ;;
   put)
-    if [ "$($run sha256sum "$path" 2>/dev/null | cut -c1-64)" = "$sum" ]; then
+    if [ "$(run sha256sum "$path" 2>/dev/null | cut -c1-64)" = "$sum" ]; then
       say have;
     else
       say send;
       new="${path%/*}/.${path##*/}.new"; why=failed;
-      if $run mkdir -p "${path%/*}" &&
-        head -c "$size" | $run tee "$new" >/dev/null &&
-        [ "$($run sha256sum "$new" | cut -c1-64)" = "$sum" ] &&
-        $run chmod 755 "$new" && why=noexec &&
-        $run test -x "$new" && why=failed && $run mv "$new" "$path";
+      if run mkdir -p "${path%/*}" &&
+        head -c "$size" | $sudo tee "$new" >/dev/null &&
+        [ "$(run sha256sum "$new" | cut -c1-64)" = "$sum" ] &&
+        run chmod 755 "$new" && why=noexec &&
+        run test -x "$new" && why=failed && run mv "$new" "$path";
       then say ok;
-      else $run rm -f "$new" 2>/dev/null; say $why; exit 1;
+      else run rm -f "$new" 2>/dev/null; say $why; exit 1;
       fi;
     fi ;;
   get)
-    say "$($run sha256sum "$path" | cut -c1-64)"; exec $run head -c "$size" "$path" ;;
-  run) exec $run "$path" "$size" ;;
+    say "$(run sha256sum "$path" | cut -c1-64)"; exec $sudo head -c "$size" "$path" </dev/null ;;
+  run) exec $sudo "$path" "$size" ;;
   *) exit 0 ;;
   esac;
 done

@@ -114,7 +114,8 @@ impl Checker {
         let address = address.or_else(|| listen_address(&text, HTTP_PORT));
         if address.is_none() {
             let wanted = "IP:PORT, a port on 127.0.0.1, or off";
-            self.warn(at, Fault::NoEffect { variable: "paxos_http", value: text, wanted });
+            let fault = Fault::NoEffect { variable: "paxos_http", value: text, wanted };
+            self.warn(at, self.showable(fault));
         }
         address
     }

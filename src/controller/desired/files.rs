@@ -1,14 +1,17 @@
 //! Reads an inventory file, and the variable files in the adjacent `group_vars/` and `host_vars/`
-//! directories.
+//! directories. An inventory that is not plain YAML is left to Ansible.
 //!
 //! As in Ansible, a variable file is read only if it is named after a group or a host in the
 //! inventory. For a host `db1`, the first existing path among `db1`, `db1.yml`, `db1.yaml` and
 //! `db1.json` is used. If that path is a directory, its files are read in the order of their names.
 
-use super::groups::{Sources, names_in};
+use super::ansible::Kind;
+use super::groups::{self, Origin, Sources, VAULT_MARK, names_in};
+use super::listing;
 use super::problem::{Fault, Problem};
 use super::yaml::FILE_BYTES_MAX;
 use crate::files::encoding::decode_lossy;
+use crate::host::reach::capture::OUTPUT_BYTES_MAX;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
@@ -21,12 +24,54 @@ const EXTENSIONS: [&str; 4] = ["", ".yml", ".yaml", ".json"];
 /// through a symlink loop.
 pub const FOLDER_DEPTH_MAX: usize = 16;
 
-/// Reads the inventory file and its `group_vars/` and `host_vars/` files.
+/// Reads the inventory `file`, which may also be a directory.
 ///
 /// # Errors
-/// Fails if a file cannot be read, or if a size or depth limit is exceeded.
+/// Fails if a file cannot be read, if a size or depth limit is exceeded, or if the inventory needs
+/// Ansible and Ansible cannot list it.
 pub fn gather(file: &Path) -> Result<Sources, Box<Problem>> {
-    let mut sources = Sources { file: file.to_owned(), text: read(file)?, ..Sources::default() };
+    if file.is_dir() {
+        return through_ansible(file, Kind::Directory);
+    }
+    let bytes = read_start(file, OUTPUT_BYTES_MAX as u64)?;
+    let text = decode_lossy(&bytes);
+    if listing::is_listing(&text) {
+        check_size(file, &bytes, OUTPUT_BYTES_MAX as u64)?;
+        return from_listing(file, &text, Origin { is_dynamic: true, ..Origin::default() });
+    }
+    if let Some(kind) = Kind::of(file, &text) {
+        return through_ansible(file, kind);
+    }
+    check_size(file, &bytes, FILE_BYTES_MAX)?;
+    let mut sources = with_variable_files(file, text)?;
+    let mut has_vault = false;
+    for files in [&mut sources.group_files, &mut sources.host_files] {
+        has_vault |= files.extract_if(.., |(_, _, text)| text.starts_with(VAULT_MARK)).count() > 0;
+    }
+    if !has_vault {
+        return Ok(sources);
+    }
+    // Ansible only warns about some mistakes, such as `host:` for `hosts:`, so look for them first.
+    match groups::read(&sources).1.into_iter().next() {
+        Some(problem) => Err(Box::new(problem)),
+        None => through_ansible(file, Kind::EncryptedVariables),
+    }
+}
+
+fn through_ansible(file: &Path, kind: Kind) -> Result<Sources, Box<Problem>> {
+    let origin = kind.origin(file);
+    let json = kind.list(file, origin).map_err(|fault| problem(file, fault))?;
+    from_listing(file, &json, origin)
+}
+
+fn from_listing(file: &Path, json: &str, origin: Origin) -> Result<Sources, Box<Problem>> {
+    let tree = listing::read(file, json).map_err(|fault| problem(file, fault))?;
+    Ok(Sources { file: file.to_owned(), listed: Some(tree), origin, ..Sources::default() })
+}
+
+/// Adds the files in `group_vars/` and `host_vars/` to the `text` of a YAML inventory.
+fn with_variable_files(file: &Path, text: String) -> Result<Sources, Box<Problem>> {
+    let mut sources = Sources { file: file.to_owned(), text, ..Sources::default() };
     let folder = file.parent().unwrap_or(Path::new("."));
     let [of_groups, of_hosts] = ["group_vars", "host_vars"].map(|name| folder.join(name));
     // The group and host names are needed only to find variable files. If neither directory exists,
@@ -43,21 +88,21 @@ fn problem(file: &Path, fault: Fault) -> Box<Problem> {
     Box::new(Problem { file: file.to_owned(), line: 0, fault })
 }
 
-fn read(file: &Path) -> Result<String, Box<Problem>> {
-    let unreadable = |reason: String| problem(file, Fault::Unreadable(reason));
-    let metadata = std::fs::metadata(file).map_err(|error| unreadable(error.to_string()))?;
-    if metadata.is_dir() {
-        return Err(unreadable("it is a directory".to_owned()));
-    }
+/// Reads at most one byte more than `bytes_max`. The file may be a pipe, whose size is unknown.
+fn read_start(file: &Path, bytes_max: u64) -> Result<Vec<u8>, Box<Problem>> {
     let mut bytes = Vec::new();
-    // Enforce the size limit while reading, because the file may be a pipe, whose size is unknown.
-    let read = File::open(file)
-        .and_then(|open| open.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-        .map_err(|error| unreadable(error.to_string()))?;
-    if read as u64 > FILE_BYTES_MAX {
-        return Err(problem(file, Fault::Limit { what: "bytes in one file", max: read - 1 }));
+    File::open(file)
+        .and_then(|open| open.take(bytes_max + 1).read_to_end(&mut bytes))
+        .map_err(|error| problem(file, Fault::Unreadable(error.to_string())))?;
+    Ok(bytes)
+}
+
+fn check_size(file: &Path, bytes: &[u8], bytes_max: u64) -> Result<(), Box<Problem>> {
+    if bytes.len() as u64 > bytes_max {
+        let fault = Fault::Limit { what: "bytes in one file", max: bytes_max as usize };
+        return Err(problem(file, fault));
     }
-    Ok(decode_lossy(&bytes))
+    Ok(())
 }
 
 /// Reads the variable files for `names`. Returns the group or host name, path and contents of each
@@ -72,8 +117,9 @@ fn read_variable_files(
     }
     for name in names {
         for path in paths(folder, name)? {
-            let text = read(&path)?;
-            files.push((name.clone(), path, text));
+            let bytes = read_start(&path, FILE_BYTES_MAX)?;
+            check_size(&path, &bytes, FILE_BYTES_MAX)?;
+            files.push((name.clone(), path, decode_lossy(&bytes)));
         }
     }
     Ok(files)

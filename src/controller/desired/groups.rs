@@ -1,6 +1,6 @@
 //! Parses an Ansible inventory into hosts and groups, and resolves each host's variables.
 //!
-//! This module implements only Ansible's rules, and does not interpret the variables. It supports
+//! This module implements only Ansible's rules, and does not interpret the variables. It reads
 //! only YAML inventories and does not expand templates. Each variable keeps its file and line for
 //! error messages. Only `paxos_*` and `ansible_*` variables are kept, because the others are never
 //! used and can be large.
@@ -40,6 +40,21 @@ pub struct Sources {
     /// The host name, path and contents of each file in `host_vars/`. For the same host, later
     /// files override earlier files.
     pub host_files: Vec<(String, PathBuf, String)>,
+    /// The hosts and groups that Ansible has listed. If it is set, the texts above are not used.
+    pub listed: Option<Tree>,
+    pub origin: Origin,
+}
+
+/// Where an inventory's contents come from. The default describes plain YAML files.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Origin {
+    /// Whether reading the inventory runs `ansible-inventory`.
+    pub needs_ansible: bool,
+    /// Whether a program may have generated the contents. A missing host is then no sign that the
+    /// operator wants it removed.
+    pub is_dynamic: bool,
+    /// Whether values may come from an encrypted file.
+    pub has_vault: bool,
 }
 
 /// A variable's value and the location of its definition.
@@ -67,8 +82,6 @@ pub struct Host {
     pub variables: Variables,
     /// The host's groups and their ancestors, excluding `all`.
     pub groups: BTreeSet<String>,
-    /// The variable files for this host that were skipped because they are encrypted.
-    pub encrypted: Vec<PathBuf>,
     /// Whether a group has the same name as the host. If so, Ansible assigns the host's variables
     /// to that group.
     pub is_group: bool,
@@ -94,7 +107,6 @@ struct VariableScope {
     /// The variables from `group_vars/` or `host_vars/`. `variables` holds those from the inventory
     /// file itself.
     from_files: Variables,
-    encrypted: Vec<PathBuf>,
 }
 
 /// A group as written in the inventory, before inheritance is resolved.
@@ -131,18 +143,21 @@ struct Reader {
 /// Parses the inventory into hosts and groups. Returns a partial result together with any problems
 /// found.
 pub fn read(sources: &Sources) -> (Tree, Vec<Problem>) {
+    if let Some(tree) = &sources.listed {
+        return (tree.clone(), Vec::new());
+    }
     let mut reader = Reader::new(sources);
     for (name, file, text) in &sources.group_files {
         if reader.groups.contains_key(name) {
             let content = reader.variables_file(file, text);
             let group = reader.groups.entry(name.clone()).or_default();
-            group.scope.add_file(file, content);
+            group.scope.from_files.extend(content);
         }
     }
     for (name, file, text) in &sources.host_files {
         if reader.hosts.contains_key(name) {
             let content = reader.variables_file(file, text);
-            reader.hosts.entry(name.clone()).or_default().add_file(file, content);
+            reader.hosts.entry(name.clone()).or_default().from_files.extend(content);
         }
     }
     reader.finish()
@@ -156,25 +171,12 @@ pub fn names_in(sources: &Sources) -> (Vec<String>, Vec<String>) {
     (membership.non_empty_groups().into_iter().map(str::to_owned).collect(), reader.order)
 }
 
-impl VariableScope {
-    fn add_file(&mut self, file: &Path, content: Option<Variables>) {
-        match content {
-            Some(variables) => self.from_files.extend(variables),
-            None => self.encrypted.push(file.to_owned()),
-        }
-    }
-}
-
 impl Reader {
     /// Parses the inventory file, without `group_vars/` and `host_vars/`.
     fn new(sources: &Sources) -> Reader {
         let mut reader = Reader { file: sources.file.clone(), ..Reader::default() };
         reader.groups.insert(ALL.to_owned(), Group::default());
         reader.groups.insert(UNGROUPED.to_owned(), Group::default());
-        if sources.text.starts_with(VAULT_MARK) {
-            reader.problem(1, Fault::EncryptedFile);
-            return reader;
-        }
         match yaml::parse(&sources.text) {
             Err(error) => reader.problem(error.line, error.fault.into()),
             Ok(Node { value: Value::Map(entries), .. }) => {
@@ -354,11 +356,8 @@ impl Reader {
         variables
     }
 
-    /// Parses a file from `group_vars/` or `host_vars/`. Returns `None` if the file is encrypted.
-    fn variables_file(&mut self, file: &Path, text: &str) -> Option<Variables> {
-        if text.starts_with(VAULT_MARK) {
-            return None;
-        }
+    /// Parses a file from `group_vars/` or `host_vars/`.
+    fn variables_file(&mut self, file: &Path, text: &str) -> Variables {
         let inventory = std::mem::replace(&mut self.file, file.to_owned());
         let variables = match yaml::parse(text) {
             Ok(node) => self.variables(&node, "the file"),
@@ -368,7 +367,7 @@ impl Reader {
             }
         };
         self.file = inventory;
-        Some(variables)
+        variables
     }
 
     fn finish(mut self) -> (Tree, Vec<Problem>) {
@@ -399,13 +398,11 @@ impl Reader {
         for more in from_groups.chain(from_files).chain([&own.variables, &own.from_files]) {
             variables.extend(more.iter().map(|(name, setting)| (name.clone(), setting.clone())));
         }
-        let encrypted = groups_of_host.into_iter().chain([own]).flat_map(|one| &one.encrypted);
         Host {
             name: name.to_owned(),
             line: own.line,
             variables,
             groups: groups.iter().cloned().collect(),
-            encrypted: encrypted.cloned().collect(),
             is_group: self.groups.contains_key(name),
         }
     }

@@ -8,6 +8,7 @@
 //! Parsing, with the same rules as Ansible:
 //!
 //! * [`files`] finds the files, and [`yaml`] parses them.
+//! * `ansible` has Ansible list the other kinds of inventory, and `listing` reads the result.
 //! * [`groups`] resolves each host's variables, using `hosts`, `membership` and `names`.
 //! * `values` converts values to the required types, and `spelling` checks the names.
 //!
@@ -23,12 +24,14 @@
 
 mod access;
 mod addresses;
+mod ansible;
 pub(crate) mod etcd_port;
 pub mod files;
 pub mod groups;
 mod hosts;
 pub mod init;
 mod limit;
+mod listing;
 pub(crate) mod logins;
 mod membership;
 mod names;
@@ -51,7 +54,7 @@ use crate::paxos::members::change::{RoleSet, is_node_name};
 use crate::paxos::quorum::QuorumSystem;
 use access::Access;
 use addresses::host_port;
-use groups::{Host, Sources, Tree};
+use groups::{Host, Origin, Sources, Tree};
 use logins::Logins;
 use people::PEOPLE;
 pub use people::PlainKey;
@@ -192,6 +195,7 @@ pub struct Desired {
 pub struct Topology {
     /// The path of the inventory file, for use in messages.
     pub file: PathBuf,
+    pub(crate) origin: Origin,
     /// The cluster's name.
     pub cluster: String,
     /// The nodes, in the order of the inventory. The list is never empty.
@@ -232,7 +236,8 @@ impl Desired {
         let (tree, problems) = groups::read(sources);
         let broken = !problems.is_empty();
         let (file, state_home) = (sources.file.clone(), state_home.to_owned());
-        let mut checker = Checker { file, problems, warnings: Vec::new(), state_home };
+        let origin = sources.origin;
+        let mut checker = Checker { file, origin, problems, warnings: Vec::new(), state_home };
         checker.check_spelling(&tree);
         // Skip further checks after a parse error, because they would report the unparsed variables
         // as missing.
@@ -273,6 +278,7 @@ struct LocatedNode {
 /// hosts that are nodes, and those named `wanted` describe the valid values for an error message.
 pub(super) struct Checker {
     file: PathBuf,
+    origin: Origin,
     problems: Vec<Problem>,
     warnings: Vec<String>,
     pub(super) state_home: PathBuf,
@@ -280,12 +286,18 @@ pub(super) struct Checker {
 
 impl Checker {
     pub(super) fn problem(&mut self, (file, line): FileLine, fault: Fault) {
-        self.problems.push(Problem { file, line, fault });
+        self.problems.push(Problem { file, line, fault: self.showable(fault) });
+    }
+
+    /// Keeps a value that may come from an encrypted file out of a message.
+    pub(super) fn showable(&self, fault: Fault) -> Fault {
+        if self.origin.has_vault { fault.concealed() } else { fault }
     }
 
     /// Records a warning. If several hosts produce the same warning, it is shown only once.
     pub(super) fn warn(&mut self, (file, line): FileLine, warning: impl std::fmt::Display) {
-        self.warnings.push(format!("{}:{line}: {warning}", file.display()));
+        let line = if line == 0 { String::new() } else { format!(":{line}") };
+        self.warnings.push(format!("{}{line}: {warning}", file.display()));
     }
 
     fn cluster(&mut self, tree: &Tree) -> Option<Desired> {
@@ -312,10 +324,11 @@ impl Checker {
         let logins = self.logins(&ours, &nodes);
         let specs = self.sidecars(tree, &cluster);
         let sidecars = specs.iter().map(|spec| spec.host.clone()).collect();
-        let mut notes = std::mem::take(&mut self.warnings);
-        deduplicate(&mut notes);
+        let mut warnings = std::mem::take(&mut self.warnings);
+        deduplicate(&mut warnings);
+        let origin = self.origin;
         let topology =
-            Topology { file, cluster, nodes, sidecars, quorums, sizes: written, warnings: notes };
+            Topology { file, origin, cluster, nodes, sidecars, quorums, sizes: written, warnings };
         Some(Desired { topology, sidecars: specs, logins, people })
     }
 
@@ -416,8 +429,6 @@ impl Checker {
         self.number(host, "paxos_id", 1..=u64::MAX, "a whole number, 1 or higher")
     }
 
-    /// Reports a missing variable. Also lists any encrypted files that were skipped, because they
-    /// may define it.
     fn missing(&mut self, host: &Host, variable: &'static str, hint: &'static str) {
         let hint = if host.is_group {
             "Ansible assigns the host's variables to the group with the same name; rename the \
@@ -427,9 +438,6 @@ impl Checker {
         };
         let fault = Fault::Missing { host: host.name.clone(), variable, hint };
         self.problem((self.file.clone(), host.line), fault);
-        for file in &host.encrypted {
-            self.problem((file.clone(), 0), Fault::PassedOver { variable });
-        }
     }
 
     /// Returns the host's proposer ID, which defaults to its node ID, and the location of

@@ -48,11 +48,32 @@ pub enum Fault {
         what: &'static str,
         max: usize,
     },
-    /// The inventory is encrypted.
+    /// Only Ansible can read the inventory, for the given reason, and it is not installed.
     #[error(
-        "this file is encrypted with ansible-vault; run `ansible-vault view` and use its output"
+        "this inventory {0}, so reading it needs ansible-inventory, which is not on the PATH; \
+         install Ansible (the package ansible-core)"
     )]
-    EncryptedFile,
+    NoAnsible(&'static str),
+    /// Ansible could not list the inventory.
+    #[error("ansible-inventory {0}")]
+    Ansible(String),
+    /// Ansible could not list an inventory that has encrypted files.
+    #[error(
+        "Ansible cannot read this inventory, which has files that are encrypted with \
+         ansible-vault. If it lacks the password, set ANSIBLE_VAULT_PASSWORD_FILE to a file that \
+         holds it, or set ANSIBLE_ASK_VAULT_PASS=1. Its error may quote a secret, so it is not \
+         shown here; to see it, run: {command}"
+    )]
+    AnsibleWithVault { command: String },
+    /// An inventory script lacks the permission to run. Holds its path, quoted for a shell.
+    #[error("this inventory script is not executable; run: chmod +x {0}")]
+    NotExecutable(String),
+    /// The JSON is not what Ansible prints.
+    #[error("this is not the output of `ansible-inventory --list` without further options: {0}")]
+    Listing(String),
+    /// An invalid value that may come from an encrypted file.
+    #[error("{variable} must be {wanted}; its value is not shown, because it may be from a vault")]
+    Concealed { variable: String, wanted: &'static str },
     /// A value has the wrong YAML type.
     #[error("{what} is {found}, but must be {wanted}")]
     Shape { what: String, found: &'static str, wanted: &'static str },
@@ -121,12 +142,6 @@ pub enum Fault {
         /// The value, with replacement characters for the invalid bytes.
         value: String,
     },
-    /// A required variable is missing, and may be defined in an encrypted file that was skipped.
-    #[error(
-        "skipped this file because it is encrypted with ansible-vault; if it sets {variable}, \
-         move that variable to an unencrypted file"
-    )]
-    PassedOver { variable: &'static str },
     /// A required variable is missing.
     #[error("host {host} has no {variable}; {hint}")]
     Missing { host: String, variable: &'static str, hint: &'static str },
@@ -191,6 +206,20 @@ pub enum Fault {
         role: &'static str,
         group: &'static str,
     },
+}
+
+impl Fault {
+    /// Returns the fault without the value that it quotes.
+    pub(super) fn concealed(self) -> Fault {
+        let (variable, wanted) = match self {
+            Fault::Value { variable, wanted, .. } => (variable, wanted),
+            Fault::NoEffect { variable, wanted, .. } => (variable.to_owned(), wanted),
+            Fault::Template { variable, .. } => (variable, "a literal value, and not a template"),
+            Fault::LostLetter { variable, .. } => (variable, "valid UTF-8"),
+            other => return other,
+        };
+        Fault::Concealed { variable, wanted }
+    }
 }
 
 /// All problems found in an inventory, sorted by file and line.

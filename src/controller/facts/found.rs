@@ -164,7 +164,7 @@ pub(crate) struct Facts {
     /// The state of each node in the inventory, by name.
     pub nodes: BTreeMap<String, NodeFacts>,
     pub sidecars: Vec<Result<SidecarFacts, Failure>>,
-    /// A warning for each connected sidecar that is not in `sidecars`.
+    /// A note for each connected or installed sidecar that is not in `sidecars`.
     pub unknown_sidecars: Vec<String>,
     /// The leader, if a node reported one.
     pub leader: Option<String>,

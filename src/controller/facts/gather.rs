@@ -8,6 +8,7 @@ use super::observe::client::{NodeClient, QUERY_TIMEOUT, access_reports, leader};
 use super::observe::faults::ClusterFaults;
 use super::observe::membership::{Membership, voteless};
 use super::old_releases::{must_be_supported, why_too_old};
+use super::omitted;
 use super::placement::homes::{drop_replaced, elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
@@ -44,9 +45,10 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) fn gather(
     cluster: &Cluster,
     desired: &Desired,
-    options: MemberOptions,
+    mut options: MemberOptions,
     limit: Option<&BTreeSet<String>>,
 ) -> Result<Facts, Failure> {
+    let removals = omitted::take_removals(cluster, &mut options)?;
     let mut facts = of_nodes(cluster, options)?;
     let (nodes, members) = (&cluster.topology.nodes, facts.members());
     let results = in_parallel(nodes, |node| {
@@ -87,6 +89,8 @@ pub(crate) fn gather(
     let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
     facts.unknown_sidecars = warn_about_unknown(cluster, &facts.access);
     facts.sidecars = inspect(cluster, keys, &desired.sidecars, limit);
+    let notes = omitted::spare(cluster, &removals, &mut facts);
+    facts.unknown_sidecars.extend(notes);
     Ok(facts)
 }
 

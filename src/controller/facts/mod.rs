@@ -11,6 +11,7 @@
 //! * [`gather`] inspects the hosts without changing them, and compares them with the desired files.
 //!   [`found`] defines the result.
 //! * [`sidecar_ports`] determines from a sidecar's settings who can use its ports.
+//! * `omitted` spares the sidecars that a dynamic inventory omits.
 //! * [`old_releases`] refuses nodes and binaries that are too old for this controller.
 
 pub(crate) mod access;
@@ -21,6 +22,7 @@ pub(crate) mod journal;
 pub(crate) mod members;
 pub mod observe;
 pub(crate) mod old_releases;
+mod omitted;
 pub(crate) mod placement;
 pub(crate) mod programs;
 pub mod settings_file;

@@ -92,7 +92,8 @@ pub(super) const SERIAL: &str = "serial";
 ///    * `DIR` is directly under `/`, and `/keys` does not exist.
 /// 3. `DIR/../keys/CLUSTER` otherwise.
 pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
-    let folder = inventory.parent().unwrap_or(Path::new(""));
+    let parent = inventory.parent().unwrap_or(Path::new(""));
+    let folder = if inventory.is_dir() { inventory } else { parent };
     let home = environment::path("HOME");
     let home = home.and_then(|home| fs::canonicalize(home).ok());
     directory_for(folder, home.as_deref(), cluster)

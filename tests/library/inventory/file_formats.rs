@@ -2,7 +2,6 @@
 //! either match the clean file or be rejected with the cause and the line.
 
 use paxos_ssh_controller::desired::{NodeSpec, Topology};
-use std::path::Path;
 
 const CLEAN: &str = "\
 # Zürich
@@ -127,7 +126,6 @@ fn an_unreadable_inventory_is_rejected_with_the_cause_and_the_line() {
         ("full-width letters", change("true", "ｔｒｕｅ"), 6, "must be true or false"),
         ("a host in capitals", change("node1", "Node1"), 8, "lower-case letters"),
         ("an empty file", Vec::new(), 0, "no host has paxos_cluster"),
-        ("an encrypted file", b"$ANSIBLE_VAULT;1.1;AES256\n3332\n".into(), 1, "ansible-vault"),
     ];
     for (case, bytes, line, expected) in table {
         let error = load_file("i.yaml", &bytes).expect_err(case);
@@ -163,9 +161,4 @@ fn a_path_may_contain_spaces_and_non_ascii_characters() {
     std::fs::create_dir_all(file.parent().unwrap()).unwrap();
     std::fs::write(&file, CLEAN).unwrap();
     assert_eq!(Topology::load(&file).unwrap().nodes.len(), 2);
-}
-
-#[test]
-fn a_directory_is_not_an_inventory() {
-    assert!(Topology::load(Path::new("/")).unwrap_err().to_string().contains("it is a directory"));
 }

@@ -120,22 +120,15 @@ fn a_folder_hides_a_file_of_the_same_name_and_its_last_file_wins() {
 }
 
 #[test]
-fn encrypted_files_and_files_for_unknown_hosts_or_groups_are_skipped() {
+fn files_for_unknown_hosts_or_groups_are_skipped() {
     let vault = "$ANSIBLE_VAULT;1.1;AES256\n33323334\n";
     let files = [
         ("group_vars/webshop.yml", vault),
         ("group_vars/README", "Who owns what: ask ada: or bob\n"),
         ("host_vars/gone.yml", "paxos_prot: [\n"),
-        ("group_vars/web/vault.yml", vault),
         ("group_vars/web/vars.yml", "paxos_port: 7451\n"),
     ];
     assert_eq!(port_of(ONE_HOST, &files, "db1.example.org"), 7451);
-    // The error mentions the encrypted file, because the missing variable may be in it.
-    let text = ONE_HOST.replace("{paxos_id: 1}", "");
-    let error = load_with_files(&text, &files).unwrap_err().to_string();
-    assert!(error.contains("has no paxos_id"), "{error}");
-    let note = "web/vault.yml: skipped this file because it is encrypted with ansible-vault";
-    assert!(error.contains(note), "{error}");
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod errors;
 mod examples;
 mod file_formats;
 mod groups;
+mod listings;
 mod node_settings;
 
 use paxos_ssh_controller::desired::groups::Sources;

@@ -4,6 +4,7 @@
 //! inventories. `ANSIBLE_CASES` sets the number of cases, and `ANSIBLE_SEED` the first seed.
 
 mod random_inventory;
+mod sources;
 
 use paxos_ssh_controller::desired::files::gather;
 use paxos_ssh_controller::desired::groups;

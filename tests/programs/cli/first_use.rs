@@ -45,17 +45,6 @@ fn a_generated_inventory_can_be_planned() {
 }
 
 #[test]
-fn an_ini_inventory_is_refused_with_the_command_that_converts_it() {
-    let home = home_without_nodes();
-    let ini = "[coord]\r\nn1 ansible_host=127.0.0.1 paxos_id=1\r\n";
-    fs::write(home.path().join("hosts.ini"), ini).unwrap();
-    let refused = ctl(home.path(), "plan -i hosts.ini");
-    let hint = "ansible-inventory -i hosts.ini --list --yaml > hosts.yaml";
-    assert_eq!(exit_code(&refused), 78, "{}", all_output(&refused));
-    assert!(all_output(&refused).contains(hint), "{}", all_output(&refused));
-}
-
-#[test]
 fn a_missing_inventory_is_reported() {
     let home = home_without_nodes();
     let output = all_output(&ctl(home.path(), "plan host"));

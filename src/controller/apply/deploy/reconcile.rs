@@ -67,6 +67,12 @@ pub(crate) fn options(
     replace: &[String],
     prune: bool,
 ) -> Result<DeployOptions, Failure> {
+    if prune && cluster.topology.origin.is_dynamic {
+        let message =
+            "--prune is refused for a dynamic inventory, which may omit a host by accident";
+        let hint = ctl_hint!("name the members to remove: {}", "deploy --remove NODE");
+        return Err(Failure::usage(message, hint));
+    }
     let mut remove = Vec::new();
     if prune && let Some(state) = cluster.state()? {
         remove.extend(cluster.unlisted_members()?.into_iter().map(|member| member.name));

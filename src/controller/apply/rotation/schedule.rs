@@ -5,6 +5,7 @@
 //! as the owner of that directory, and uses that user's ssh settings.
 
 use crate::facts::cluster::Cluster;
+use crate::files::environment;
 use crate::host::agent::ownership;
 use crate::host::unit::{MARK, quoted};
 use crate::keys::KeysError;
@@ -144,7 +145,30 @@ fn of_cluster(cluster: &Cluster, job: &Job<'_>, verb: &[&str], more: &[String]) 
     args.push(format!("--inventory={}", cluster.file.display()));
     args.push(format!("--keys-dir={}", cluster.keys_dir.display()));
     args.extend_from_slice(more);
-    units_for(job, &cluster.topology.cluster, &user, &cluster.own_binary, &args)
+    let [mut service, timer] =
+        units_for(job, &cluster.topology.cluster, &user, &cluster.own_binary, &args);
+    if cluster.topology.origin.needs_ansible {
+        service.text.push_str(&ansible_settings());
+    }
+    [service, timer]
+}
+
+/// Returns the lines with which a service finds Ansible, its configuration and its vault password
+/// as this process does. Only variables that hold paths are copied, because all can read a unit.
+fn ansible_settings() -> String {
+    let mut lines = String::new();
+    if let Ok(directory) = std::env::current_dir() {
+        let directory = directory.to_string_lossy().replace('%', "%%");
+        lines.push_str(&format!("WorkingDirectory={directory}\n"));
+    }
+    for name in
+        ["PATH", "ANSIBLE_CONFIG", "ANSIBLE_VAULT_PASSWORD_FILE", "ANSIBLE_VAULT_IDENTITY_LIST"]
+    {
+        if let Some(value) = environment::text(name) {
+            lines.push_str(&format!("Environment={}\n", quoted(&format!("{name}={value}"))));
+        }
+    }
+    lines
 }
 
 /// Writes units into a directory, and returns their paths.

@@ -33,7 +33,7 @@ use std::path::PathBuf;
     about = "Deploys and operates Paxos clusters from an inventory"
 )]
 pub(super) struct Arguments {
-    /// The inventory (an Ansible inventory in YAML)
+    /// The Ansible inventory: a file or a directory
     #[arg(short, long, global = true, value_name = "FILE", env = "PAXOS_INVENTORY")]
     pub(super) inventory: Option<PathBuf>,
     /// Directory of the cluster's credentials [default: keys/CLUSTER next to the inventory's

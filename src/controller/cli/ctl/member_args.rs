@@ -6,7 +6,7 @@ use clap::Args;
 
 #[derive(Args, Clone)]
 pub(crate) struct MemberArgs {
-    /// Removes and stops these members, which are no longer in the inventory
+    /// Removes and stops these members or sidecars (sidecar@HOST), which are not in the inventory
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', conflicts_with = "limit")]
     remove: Vec<String>,
     /// Deletes the data of the removed nodes

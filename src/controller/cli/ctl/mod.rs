@@ -6,8 +6,8 @@
 //! one per line, before that result.
 //!
 //! * `arguments`, `positional` and `member_args` define the commands and their arguments. `open`
-//!   loads the inventory, and this file dispatches the command. `foreign` and `unsupported_formats`
-//!   give hints to users who try the commands or inventory formats of other tools.
+//!   loads the inventory, and this file dispatches the command. `foreign` and `playbook` give
+//!   hints to users who try the commands or files of other tools.
 //! * Each command or group of commands has its own file: `backup`, `bench`, `check`, `deploy`,
 //!   `exec`, `k8s`, `lifecycle`, `local_inventory` (`init`), `logs`, `plan`, `recover`, `resume`,
 //!   `scale`, `start`.
@@ -30,6 +30,7 @@ mod logs;
 mod member_args;
 mod open;
 pub(crate) mod plan;
+mod playbook;
 pub(crate) mod positional;
 pub(crate) mod progress;
 mod recover;
@@ -37,7 +38,6 @@ pub(crate) mod reply;
 mod resume;
 mod scale;
 mod start;
-mod unsupported_formats;
 
 use super::{exit, output};
 use crate::advice::with_invocation;

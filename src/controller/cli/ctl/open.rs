@@ -1,8 +1,8 @@
 //! Finds the inventory among the arguments, and opens its cluster.
 
 use super::arguments::Arguments;
+use super::playbook;
 use super::progress::HostProgress;
-use super::unsupported_formats;
 use crate::advice::with_invocation;
 use crate::cli::keys::passphrase;
 use crate::desired::problem::{InventoryError, init_hint};
@@ -22,16 +22,19 @@ use std::sync::Arc;
 ///
 /// 1. The first argument that looks like a path.
 /// 2. The value of `-i` or `PAXOS_INVENTORY`.
-/// 3. The first argument that is the name of an existing file.
+/// 3. The first argument that is the name of an existing file, or else of a directory.
 pub(super) fn split(
     parsed: &Arguments,
     args: &[String],
 ) -> Result<(PathBuf, Vec<String>), Failure> {
-    let is_path =
-        |word: &String| word.contains('/') || word.ends_with(".yaml") || word.ends_with(".yml");
+    let is_path = |word: &String| {
+        word.contains('/') || [".yaml", ".yml", ".ini", ".json"].iter().any(|it| word.ends_with(it))
+    };
     let is_file = |word: &String| parsed.inventory.is_none() && Path::new(word).is_file();
+    let is_folder = |word: &String| parsed.inventory.is_none() && Path::new(word).is_dir();
     let mut names = args.to_vec();
     let index = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
+    let index = index.or_else(|| names.iter().position(is_folder));
     let named = index.map(|index| PathBuf::from(names.remove(index)));
     match named.or_else(|| parsed.inventory.clone()) {
         Some(file) => Ok((file, names)),
@@ -53,9 +56,8 @@ pub(super) fn split(
 pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired), Failure> {
     let sources =
         files::gather(file).map_err(|problem| InventoryError { problems: vec![*problem] })?;
-    let desired = Desired::from_sources(&sources, &state_directory()).map_err(|error| {
-        unsupported_formats::refusal(file, &sources.text).unwrap_or_else(|| error.into())
-    })?;
+    let desired = Desired::from_sources(&sources, &state_directory())
+        .map_err(|error| playbook::refusal(file, &sources.text).unwrap_or_else(|| error.into()))?;
     let topology = desired.topology.clone();
     let bad = |what: &str, path: &Path, error: std::io::Error| {
         let message = format!("cannot find {what} {}: {error}", path.display());
@@ -66,6 +68,13 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let absolute = |path: &Path| plain(path).map_err(|error| bad("the keys", path, error));
     let usual = absolute(&default_directory(&file, &topology.cluster))?;
     let keys_dir = parsed.keys_dir.as_deref().map_or_else(|| Ok(usual.clone()), absolute)?;
+    if keys_dir.starts_with(&file) {
+        let message = format!(
+            "the keys directory {} is inside the inventory, where Ansible would read its files",
+            keys_dir.display()
+        );
+        return Err(Failure::new(Code::BadSettings, message, "choose another with --keys-dir"));
+    }
     record_flags(typed, (keys_dir != usual).then_some(keys_dir.as_path()));
     let tool = std::env::current_exe();
     let tool = tool.map_err(|error| bad("the running binary", Path::new("paxos-ctl"), error))?;

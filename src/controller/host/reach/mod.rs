@@ -8,6 +8,7 @@
 //! * [`bootstrap`] uploads the `paxos` binary and starts it as the agent.
 
 pub mod bootstrap;
+pub(crate) mod capture;
 pub mod child;
 pub mod connect_error;
 pub mod host_pool;

@@ -33,7 +33,7 @@ pub(crate) struct SidecarStatus {
     /// A message that lists the sidecar's ports without TLS, and the networks that may connect to
     /// them.
     unencrypted: Option<String>,
-    /// Whether the inventory still lists the sidecar. If not, the next deployment removes it.
+    /// Whether the inventory still lists the sidecar.
     in_inventory: bool,
 }
 

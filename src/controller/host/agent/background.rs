@@ -5,8 +5,10 @@
 //! become the node or sidecar. That code is also in this module: `become_service` for a process
 //! that systemd has started, and `become_daemon` otherwise.
 
+use super::logind;
 use crate::files::environment;
 use crate::host::names;
+use crate::host::wait::poll_until;
 use crate::transport::pki::certify;
 use crate::transport::pki::no_follow::Account;
 use rustix::fs::Mode;
@@ -17,7 +19,10 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The hidden subcommand that starts a daemon. See [`become_daemon`].
 pub const DAEMONISE: &str = "become-daemon";
@@ -42,7 +47,12 @@ pub(crate) struct Daemon {
 impl Daemon {
     /// Starts the daemon and returns its pid.
     pub(super) fn spawn(self) -> io::Result<u32> {
-        let mut command = Command::new(&self.executable);
+        let leaves_session = logind::kills_this_session();
+        let mut command = if leaves_session {
+            logind::outside_session(&self.executable, self.account)?
+        } else {
+            Command::new(&self.executable)
+        };
         command.arg(DAEMONISE).arg(self.pid_file).arg("--").arg(&self.executable);
         if self.is_supervised {
             command.arg(SUPERVISE).arg(&self.executable);
@@ -61,10 +71,25 @@ impl Daemon {
         });
         let mut child = command.spawn()?;
         let pid = child.id();
+        if leaves_session {
+            wait_for_exec(&mut child, &self.executable)?;
+        }
         // Reap the child when it exits, so that it does not become a zombie.
         let _reaper = std::thread::spawn(move || child.wait());
         Ok(pid)
     }
+}
+
+/// Waits until `child` has replaced itself with `executable`, or has exited. Before that, the
+/// service would not be found among the processes.
+fn wait_for_exec(child: &mut Child, executable: &Path) -> io::Result<()> {
+    let wanted = executable.canonicalize()?;
+    let link = PathBuf::from(format!("/proc/{}/exe", child.id()));
+    let poll = || -> io::Result<Option<()>> {
+        let has_started = link.read_link().is_ok_and(|running| running == wanted);
+        Ok((has_started || child.try_wait()?.is_some()).then_some(()))
+    };
+    poll_until(logind::TIMEOUT, POLL_INTERVAL, poll)?.ok_or_else(|| io::ErrorKind::TimedOut.into())
 }
 
 /// Writes the pid file and replaces this process with `command`, which keeps the same pid. Returns

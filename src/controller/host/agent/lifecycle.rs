@@ -11,6 +11,7 @@ use super::background::Daemon;
 use super::disk::remove_scratch;
 use super::install::check_not_noexec;
 use super::local::context;
+use super::logind::KilledAtLogout;
 use super::ownership::{self, restore_owner};
 use super::ports::SettingsOwner;
 use super::service::{self, Service};
@@ -119,7 +120,10 @@ pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
     if paths.layout == Layout::Own {
         restore_owner(&paths.directory, &names::ALL);
     }
-    unit_context(paths, "start it", service::start(paths))
+    let started = service::start(paths);
+    let hint = started.as_ref().err().and_then(KilledAtLogout::hint_for);
+    let started = unit_context(paths, "start it", started);
+    started.map_err(|error| HostError { hint: hint.unwrap_or(error.hint), ..error })
 }
 
 /// Fails if the installed settings give another data directory, as they do after the directory was

@@ -26,6 +26,7 @@ pub(crate) mod install;
 pub(crate) mod installed;
 pub mod lifecycle;
 pub mod local;
+pub(crate) mod logind;
 pub(crate) mod ownership;
 pub(crate) mod ports;
 pub(crate) mod probe;

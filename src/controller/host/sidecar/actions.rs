@@ -7,6 +7,7 @@ use super::call::{Files, Setup, SidecarCall, SidecarState, Task};
 use super::paths::{ACCOUNT, CERTIFICATE, KEY, KNOWN_HOSTS, OWNER, SSH_CONFIG, SidecarPaths};
 use super::report::Report;
 use super::{client_cas, copies, paths, service};
+use crate::host::agent::logind::KilledAtLogout;
 use crate::host::executable::{compare, describe, sha256};
 use crate::host::found::FileState;
 use crate::host::remove::remove_known;
@@ -72,7 +73,9 @@ pub(crate) fn execute(
 
 fn failure(paths: &SidecarPaths, what: &str, error: &io::Error) -> Failure {
     let name = &paths.name;
-    let hint = if error.kind() == io::ErrorKind::PermissionDenied && paths.is_system_wide() {
+    let hint = if let Some(hint) = KilledAtLogout::hint_for(error) {
+        hint
+    } else if error.kind() == io::ErrorKind::PermissionDenied && paths.is_system_wide() {
         format!("set ansible_become: true for {name}, or install without root: paxos_sidecar_dir")
     } else {
         format!("correct that on {name} or in the inventory, and repeat the command")

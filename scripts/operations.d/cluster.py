@@ -32,7 +32,7 @@ NAME = "ops"
 COMMAND_SECONDS_MAX = 180
 PAGE_BYTES = 4096
 # An installation as root writes to these directories.
-SYSTEM_DIRECTORIES = ("/etc", "/opt", "/usr/local", "/var")
+SYSTEM_DIRECTORIES = ("/etc", "/opt", "/usr/bin", "/usr/local", "/var")
 # These settings save CPU and memory, and keep the leader in place on a busy machine.
 SETTINGS = {"election_timeout": {"min": "1s"}, "log_segment": "8MiB",
             "ssh": {"refusal_delay": "0s"}}

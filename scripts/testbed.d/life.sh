@@ -71,7 +71,7 @@ life() {
     say "destroy"
     expect 0 ctl destroy --confirm testbed
     for name in $HOSTS; do
-        for left in opt/paxos etc/paxos var/lib/paxos usr/local/bin/paxos; do
+        for left in opt/paxos etc/paxos var/lib/paxos usr/{,local/}bin/paxos; do
             [ ! -e "$PLACE/machines/$name/root/$left" ] || fail "$left is left on $name"
         done
     done

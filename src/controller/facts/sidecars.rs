@@ -7,7 +7,7 @@
 use super::cluster::Cluster;
 use crate::desired::sidecars::{SidecarHost, key_name};
 use crate::host::connection::Connection;
-use crate::host::interface::unexpected;
+use crate::host::interface::{Host, unexpected};
 use crate::host::protocol::{Answer, Call};
 use crate::host::sidecar::call::{SidecarCall, SidecarState, Task};
 use crate::host::sidecar::paths::SidecarPaths;
@@ -169,13 +169,23 @@ impl Sidecar {
         keys: Option<&ClusterKeys>,
         action: Task,
     ) -> Result<SidecarState, Failure> {
+        self.execute_on(&*cluster.host, keys, action)
+    }
+
+    /// Like [`Sidecar::execute`], for a thread that outlives the cluster's handle.
+    pub(crate) fn execute_on(
+        &self,
+        host: &dyn Host,
+        keys: Option<&ClusterKeys>,
+        action: Task,
+    ) -> Result<SidecarState, Failure> {
         let recorded = self.record.as_ref().map(|record| record.owner.clone());
         // The host may hold either the `owner` file for the current keys or the recorded one.
         let owners = keys.map(|keys| self.owner(keys)).into_iter().chain(recorded).collect();
         let (connection, paths) = (self.connection.clone(), self.paths.clone());
         let call = Call::Sidecar(SidecarCall { connection, paths, owners, action }.into());
         let (paths, what) = call.subject();
-        match cluster.host.call(call)? {
+        match host.call(call)? {
             Answer::Sidecar(found) => Ok(*found),
             Answer::Refused(failure) => Err(failure),
             response => Err(unexpected(&paths, what, &response).into()),

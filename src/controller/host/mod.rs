@@ -141,7 +141,7 @@ pub mod names {
     /// `u16`.
     pub(crate) const CLUSTER_VERSION: &str = "/survey/cluster-version";
 
-    /// A virtual file that lists the clusters with a node on the host, one name per line.
+    /// A virtual file that lists the clusters with a node or a sidecar on the host, one per line.
     pub(crate) const INSTALLED_CLUSTERS: &str = "/survey/clusters";
 
     /// A virtual file that exists while a run of `paxos-ctl` holds the host's [`LOCK`].

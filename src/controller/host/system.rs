@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `/opt/paxos/VERSION-SUM/paxos` | an uploaded binary |
 //! | `/opt/paxos/current` | a symlink to the current version, replaced atomically |
-//! | `/usr/local/bin/paxos` | a symlink to the current binary |
+//! | `/usr/local/bin/paxos` | a symlink to the current binary; see `agent::command_link` |
 //! | `/etc/paxos/CLUSTER.yaml` | the node's settings |
 //! | `/etc/paxos/CLUSTER.program` | a symlink that systemd runs; see [`unit`](super::unit) |
 //! | `/var/lib/paxos/CLUSTER/` | the data directory, private to the account `paxos` |
@@ -37,9 +37,6 @@ pub const SETTINGS: &str = "/etc/paxos";
 
 /// The default parent of the data directories. An inventory can choose another location.
 pub const STATE: &str = "/var/lib/paxos";
-
-/// The symlink that puts `paxos` on every user's `PATH`.
-pub const PROGRAM: &str = "/usr/local/bin/paxos";
 
 /// The account that runs the nodes and owns their files.
 pub const ACCOUNT: &str = "paxos";
@@ -245,30 +242,6 @@ pub fn take_directory(path: &Path, account: Account) -> io::Result<Confined> {
     Ok(directory.owned_by(Some(account)))
 }
 
-/// Makes an executable below [`VERSIONS`] the current version.
-///
-/// # Errors
-/// Fails if a symlink cannot be created, or would replace a file that `paxos-ctl` did not install.
-pub fn adopt(executable: &Path) -> io::Result<()> {
-    let target = Path::new(CURRENT).join("paxos");
-    let program = Path::new(PROGRAM);
-    open_version(executable)?;
-    match unless_missing(fs::read_link(program)) {
-        Ok(Some(found)) if found == target => {}
-        Ok(None) => {
-            make_public(program.parent().unwrap_or(program))?;
-            replace_link(&target, program)?;
-        }
-        Ok(Some(_)) | Err(_) => {
-            let message = format!("{PROGRAM} was not installed by paxos-ctl; move it away");
-            return Err(io::Error::other(message));
-        }
-    }
-    // Switch `CURRENT` last. Once it points to this version, later deployments consider the version
-    // installed, and would not repeat the steps above.
-    replace_link(executable.parent().unwrap_or(executable), Path::new(CURRENT))
-}
-
 /// Returns the real path of the current version's executable, after making it accessible to every
 /// account.
 ///
@@ -298,9 +271,6 @@ pub fn remove_shared() -> io::Result<bool> {
     let mut settings = unless_missing(fs::read_dir(SETTINGS))?.into_iter().flatten();
     if settings.any(|entry| entry.is_ok_and(|entry| is_settings(&entry))) {
         return Ok(false);
-    }
-    if fs::read_link(PROGRAM).is_ok_and(|target| target.starts_with(CURRENT)) {
-        fs::remove_file(PROGRAM)?;
     }
     for entry in fs::read_dir(VERSIONS).into_iter().flatten().flatten() {
         let version = entry.path();

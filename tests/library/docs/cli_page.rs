@@ -32,8 +32,9 @@ const PAXOS: &str = "
 | `ssh -F SSH_CONFIG NODE paxos COMMAND` | that node |
 | `paxos -F SSH_CONFIG --to NODE,NODE COMMAND` | the first of these nodes that has a quorum; \
 without `--to`, all nodes are tried |
-| `paxos COMMAND` | the node on this machine, through its local socket; `--socket PATH` selects \
-another socket, and `--cluster NAME` selects one of several local clusters |
+| `paxos COMMAND` | the node or deployed sidecar on this machine, through its socket; \
+`--socket PATH` selects another socket, and \
+`--cluster NAME` selects one of several local clusters |
 
 These flags select the nodes. You can also set them with the environment variables \
 `PAXOS_SSH_CONFIG`, `PAXOS_TO`, `PAXOS_SOCKET` and `PAXOS_CLUSTER`. A flag overrides the \

@@ -221,7 +221,7 @@ pub(super) enum ClusterVerb {
         #[arg(long)]
         no_color: bool,
     },
-    /// Shows the last lines of the nodes' logs, or protocol events
+    /// Shows the last lines of the logs of nodes and sidecars, or protocol events
     Logs {
         #[command(flatten)]
         words: NodeArgs,

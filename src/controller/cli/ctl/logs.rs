@@ -1,15 +1,20 @@
-//! `paxos-ctl logs`: prints the last lines of each node's log. With `--follow` or `--protocol`, the
-//! output of all nodes is merged into one stream.
+//! `paxos-ctl logs`: prints the last lines of the log of each node and sidecar. With `--follow` or
+//! `--protocol`, the output is merged into one stream.
 //!
 //! With `--follow` the output never ends, so `-o json` prints one object per line.
 
 use super::reply::Reply;
+use crate::apply::deploy::sidecar_control::take_named;
 use crate::apply::left_to_kubernetes::{UnsupportedTask, reject_for_pods};
 use crate::cli::{exit, output};
+use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
+use crate::facts::sidecars::Sidecar;
+use crate::host::wait::in_parallel;
 use crate::tools::status::logs::{
     Body, LogRequest, LogsEnd, NodeLine, Shown, last_lines, merged_logs,
 };
+use crate::tools::status::sidecar_logs::SidecarLog;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::Columns;
 use crate::wire::words::logs::{LOG_LINES_MAX, LogQuery};
@@ -38,9 +43,39 @@ pub(crate) struct LogArgs {
     /// Follows new lines until Ctrl-C
     #[arg(short, long)]
     follow: bool,
-    /// Shows only this node's log; may be repeated
+    /// Shows only the log of this node, or of sidecar@HOST; may be repeated
     #[arg(long, value_name = "NAME")]
     pub(crate) node: Vec<String>,
+}
+
+/// The logs to show.
+struct Selection<'a> {
+    nodes: Vec<&'a NodeSpec>,
+    sidecars: Vec<SidecarLog>,
+    /// Whether the user named them.
+    is_explicit: bool,
+}
+
+impl<'a> Selection<'a> {
+    /// Selects the nodes and sidecars in `names`, or all of them if there are no names.
+    fn of(cluster: &'a Cluster, names: &[String], protocol: bool) -> Result<Self, Failure> {
+        if names.is_empty() {
+            let sidecars = if protocol { Vec::new() } else { Sidecar::all(cluster)? };
+            let sidecars = SidecarLog::of(cluster, sidecars);
+            return Ok(Selection {
+                nodes: cluster.named_nodes(&[])?,
+                sidecars,
+                is_explicit: false,
+            });
+        }
+        let mut names = names.to_vec();
+        let sidecars = SidecarLog::of(cluster, take_named(cluster, &mut names)?);
+        if protocol && !sidecars.is_empty() {
+            return Err(Failure::usage("a sidecar has no protocol events", "omit --protocol"));
+        }
+        let nodes = names.iter().map(|name| cluster.known_node(name)).collect::<Result<_, _>>()?;
+        Ok(Selection { nodes, sidecars, is_explicit: true })
+    }
 }
 
 pub(crate) fn logs(
@@ -57,37 +92,54 @@ pub(crate) fn logs(
         grep: grep.clone(),
         node: None,
     };
-    if query.follow && !query.protocol {
-        reject_for_pods(cluster, names, UnsupportedTask::FollowLogs)?;
+    let selected = Selection::of(cluster, names, query.protocol)?;
+    if query.follow && !query.protocol && !selected.nodes.is_empty() {
+        let names = Vec::from_iter(selected.nodes.iter().map(|node| node.name.clone()));
+        reject_for_pods(cluster, &names, UnsupportedTask::FollowLogs)?;
     }
     match (query.follow, query.protocol) {
-        (true, _) => followed(cluster, names, &query, format),
-        (false, true) => events(cluster, names, &query, format),
-        (false, false) => files(cluster, names, &query),
+        (true, _) => followed(cluster, &selected, &query, format),
+        (false, true) => events(cluster, &selected, &query, format),
+        (false, false) => files(cluster, &selected, &query),
     }
 }
 
-/// Returns the last lines of each node's log file.
-fn files(cluster: &Cluster, names: &[String], query: &LogQuery) -> Result<Reply, Failure> {
+/// Returns the last lines of each log. As in `status`, an unreachable sidecar does not fail the
+/// command, unless it was named.
+fn files(cluster: &Cluster, selected: &Selection<'_>, query: &LogQuery) -> Result<Reply, Failure> {
     // With `--grep`, read the whole log, because a match may be older than the last `query.lines`
     // lines.
     let read = if query.grep.is_some() { usize::MAX } else { query.lines };
-    let mut logs = last_lines(cluster, names, read)?;
-    for (_, lines) in &mut logs {
+    let mut nodes = last_lines(cluster, &selected.nodes, read)?;
+    let mut sidecars = Vec::new();
+    let mut unreachable = Vec::new();
+    let results = in_parallel(&selected.sidecars, |log| log.last_lines(read));
+    for (log, result) in selected.sidecars.iter().zip(results) {
+        match result {
+            Ok(lines) => sidecars.push((log.sidecar.key_name(), lines)),
+            Err(failure) if selected.is_explicit => return Err(failure),
+            Err(Failure { message, .. }) => {
+                output::stderr(format!("paxos-ctl: {message}\n").as_bytes());
+                unreachable.push(message);
+            }
+        }
+    }
+    let single = nodes.len() + sidecars.len() == 1;
+    let mut text = String::new();
+    for (name, lines) in nodes.iter_mut().chain(&mut sidecars) {
         lines.retain(|line| query.wants(line));
         lines.drain(..lines.len().saturating_sub(query.lines));
-    }
-    let single = logs.len() == 1;
-    let mut text = String::new();
-    for (node, lines) in &logs {
         if !single {
-            text.push_str(&format!("==> {node} <==\n"));
+            text.push_str(&format!("==> {name} <==\n"));
         }
         lines.iter().for_each(|line| text.push_str(&format!("{line}\n")));
     }
-    let logs: Vec<Value> =
-        logs.iter().map(|(node, lines)| json!({"name": node, "lines": lines})).collect();
-    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "nodes": logs}) })
+    let [nodes, sidecars] = [nodes, sidecars].map(|logs| {
+        Value::from_iter(logs.iter().map(|(name, lines)| json!({"name": name, "lines": lines})))
+    });
+    let json =
+        json!({"ok": true, "nodes": nodes, "sidecars": sidecars, "unreachable": unreachable});
+    Ok(Reply { exit: exit::DONE, text, json })
 }
 
 /// The output format and column widths for log lines.
@@ -98,9 +150,10 @@ struct LineStyle {
 }
 
 impl LineStyle {
-    fn new(cluster: &Cluster, format: Format) -> LineStyle {
+    fn new(cluster: &Cluster, sidecars: &[SidecarLog], format: Format) -> LineStyle {
         let names = || cluster.topology.nodes.iter().map(|node| node.name.as_str());
-        let node_width = names().map(|name| name.chars().count()).max().unwrap_or(0);
+        let sidecars = sidecars.iter().map(|log| log.sidecar.key_name().len());
+        let node_width = names().map(str::len).chain(sidecars).max().unwrap_or(0);
         LineStyle { format, columns: Columns::for_names(names()), node_width }
     }
 
@@ -121,11 +174,11 @@ impl LineStyle {
 /// Prints the lines of all nodes as they arrive.
 fn followed(
     cluster: &Cluster,
-    names: &[String],
+    selected: &Selection<'_>,
     query: &LogQuery,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let style = LineStyle::new(cluster, format);
+    let style = LineStyle::new(cluster, &selected.sidecars, format);
     let mut failed = false;
     // Returns false to stop following, once standard output accepts no more lines.
     let mut show = |shown: Shown| match shown {
@@ -144,7 +197,13 @@ fn followed(
             written == output::Written::Done
         }
     };
-    let ended = merged_logs(cluster, names, request(query, query.lines), &mut show)?;
+    let ended = merged_logs(
+        cluster,
+        &selected.nodes,
+        &selected.sidecars,
+        request(query, query.lines),
+        &mut show,
+    )?;
     let exit = match ended {
         LogsEnd::Interrupted => Code::Interrupted.exit(),
         LogsEnd::Unread if failed => Code::Internal.exit(),
@@ -156,11 +215,11 @@ fn followed(
 /// Returns the most recent protocol events of all nodes, in time order.
 fn events(
     cluster: &Cluster,
-    names: &[String],
+    selected: &Selection<'_>,
     query: &LogQuery,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let style = LineStyle::new(cluster, format);
+    let style = LineStyle::new(cluster, &selected.sidecars, format);
     let (mut lines, mut errors) = (Vec::new(), Vec::new());
     let mut show = |shown: Shown| {
         match shown {
@@ -171,7 +230,7 @@ fn events(
         true
     };
     let read = if query.grep.is_some() { LOG_LINES_MAX } else { query.lines };
-    let ended = merged_logs(cluster, names, request(query, read), &mut show)?;
+    let ended = merged_logs(cluster, &selected.nodes, &[], request(query, read), &mut show)?;
     if ended == LogsEnd::Interrupted {
         let message = "the output of some nodes is incomplete";
         return Err(Failure::new(Code::Interrupted, message, "try again"));

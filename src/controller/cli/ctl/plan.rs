@@ -146,8 +146,8 @@ fn note_new_cluster(cluster: &Cluster, plan: &mut Plan) {
     plan.notes.push(format!("the keys directory is {}", cluster.keys_dir.display()));
 }
 
-/// Adds a note if the plan installs a node on a host that has a node of another cluster. Plain
-/// `paxos` commands on that host, as in cron jobs, then fail until they name their cluster.
+/// Adds a note if the plan installs a node or a sidecar on a host that has one of another cluster.
+/// Plain `paxos` commands on that host, as in cron jobs, then fail until they name their cluster.
 pub(super) fn note_other_clusters(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
     let own = &cluster.topology.cluster;
     let is_new = |node: &&NodeSpec| {
@@ -165,13 +165,24 @@ pub(super) fn note_other_clusters(cluster: &Cluster, facts: &Facts, plan: &mut P
         let list = cluster.host.find(&NodePaths::of(node), &wanted).ok()?.files.pop()??;
         String::from_utf8(list).ok()
     });
+    let mut hosts: Vec<(&str, BTreeSet<&str>)> = Vec::new();
+    for (node, list) in nodes.iter().zip(&lists) {
+        hosts.push((&node.name, list.iter().flat_map(|list| list.lines()).collect()));
+    }
+    for one in facts.sidecars.iter().flatten().filter(|it| it.sidecar.wanted.is_some()) {
+        let Ok(found) = &one.found else { continue };
+        if one.sidecar.paths.is_system_wide() {
+            let installed = found.installed_clusters.iter().map(String::as_str);
+            hosts.push((one.sidecar.name(), installed.collect()));
+        }
+    }
     let mut neighbours: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for (node, list) in nodes.iter().zip(lists) {
-        let installed = BTreeSet::from_iter(list.iter().flat_map(|list| list.lines()));
-        // If the host already has a node of this cluster, nothing changes for its commands.
-        if !installed.contains(own.as_str()) {
-            for other in installed {
-                neighbours.entry(visible(other.as_bytes())).or_default().push(&node.name);
+    // If a host already has this cluster, nothing changes for its commands.
+    for (host, installed) in hosts.into_iter().filter(|(_, it)| !it.contains(own.as_str())) {
+        for other in installed {
+            let affected = neighbours.entry(visible(other.as_bytes())).or_default();
+            if !affected.contains(&host) {
+                affected.push(host);
             }
         }
     }

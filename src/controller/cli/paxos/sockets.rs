@@ -31,7 +31,7 @@ pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>,
         [] => {
             let of = wanted.map(|name| format!(" of cluster {name:?}")).unwrap_or_default();
             Err(Failure::usage(
-                format!("found no node{of} in the default directories of this machine"),
+                format!("found no node or sidecar{of} in the default directories of this machine"),
                 "specify a node: paxos -F SSH_CONFIG --to NODE COMMAND, or paxos --socket PATH \
                  COMMAND",
             ))
@@ -48,7 +48,7 @@ pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>,
             };
             let flags = Vec::from_iter(clusters.iter().map(flag)).join(", or ");
             Err(Failure::usage(
-                "nodes of several clusters are installed on this machine",
+                "nodes or sidecars of several clusters are installed on this machine",
                 format!("set PAXOS_CLUSTER, or select one before the command: {flags}"),
             ))
         }

@@ -19,6 +19,7 @@ use crate::telemetry::log_file::{read_end, rotated_names};
 use crate::transport::pki::node_key;
 use std::collections::VecDeque;
 use std::error::Error;
+use std::fs::File;
 use std::io::{self, BufRead};
 use std::path::Path;
 use std::time::Duration;
@@ -27,7 +28,7 @@ use std::time::Duration;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The maximum number of bytes to read from the end of a node's log files.
-const TAIL_BYTES_MAX: u64 = 4 << 20;
+pub(crate) const TAIL_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns the node's state on this host, including the contents of `files`. If `wanted` is given,
 /// the node's executable is compared with that checksum.
@@ -185,12 +186,20 @@ pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
 /// Returns the last `lines` lines of the node's output, from the current and the rotated log files.
 pub(crate) fn log_tail(paths: &NodePaths, lines: usize) -> Result<Vec<String>, HostError> {
     let open = |name: &str| paths.open().and_then(|directory| directory.file(name));
-    let read = unless_missing(open(names::OUTPUT)).and_then(|log| {
-        let rotated = rotated_names(names::OUTPUT).into_iter().map_while(|name| open(&name).ok());
-        let (bytes, _) = read_end(log.into_iter().chain(rotated), TAIL_BYTES_MAX)?;
-        last_lines(&bytes[..], lines)
-    });
+    let read = tail_of_files(open, names::OUTPUT, lines);
     context(paths, format!("read {}", paths.path(names::OUTPUT).display()), read)
+}
+
+/// Returns the last `lines` lines of the log file `name` and its rotated files.
+pub(crate) fn tail_of_files(
+    open: impl Fn(&str) -> io::Result<File>,
+    name: &str,
+    lines: usize,
+) -> io::Result<Vec<String>> {
+    let log = unless_missing(open(name))?;
+    let rotated = rotated_names(name).into_iter().map_while(|name| open(&name).ok());
+    let (bytes, _) = read_end(log.into_iter().chain(rotated), TAIL_BYTES_MAX)?;
+    last_lines(&bytes[..], lines)
 }
 
 /// Returns the last `lines` lines of `text`. The final newline is optional.

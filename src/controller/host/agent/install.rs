@@ -1,5 +1,6 @@
 //! Installs a node's keys, settings and executable on this host.
 
+use super::command_link::CommandLink;
 use super::local::context;
 use crate::files::is_out_of_space;
 use crate::host::error::HostError;
@@ -198,7 +199,7 @@ pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostErro
     if paths.layout == Layout::Own {
         return Ok(());
     }
-    context(paths, "activate the new binary", system::adopt(executable))
+    context(paths, "activate the new binary", make_current(executable))
 }
 
 /// Fails if the node's binary would be on a file system that is mounted with `noexec`.
@@ -214,4 +215,13 @@ pub(super) fn check_not_noexec(paths: &NodePaths, what: &str) -> Result<(), Host
         }
         _ => Ok(()),
     }
+}
+
+/// Makes an executable below [`system::VERSIONS`] the current version.
+fn make_current(executable: &Path) -> io::Result<()> {
+    system::open_version(executable)?;
+    CommandLink::of_host().point_at_nodes()?;
+    // Switch `CURRENT` last. Once it points to this version, later deployments consider the version
+    // installed, and would not repeat the steps above.
+    system::replace_link(executable.parent().unwrap_or(executable), Path::new(system::CURRENT))
 }

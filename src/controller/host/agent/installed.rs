@@ -1,21 +1,23 @@
-//! Finds the clusters that are installed in the default locations of this machine. A node counts
-//! even while it is stopped. Otherwise `paxos` would turn to another cluster during a restart.
+//! Finds the clusters that are installed in the default locations of this machine. A node or a
+//! sidecar counts even while it is stopped. Otherwise `paxos` would turn to another cluster during
+//! a restart.
 //!
 //! A node has a private socket in its data directory. In a system-wide installation, it also has a
 //! public socket under `ACCOUNTS_ROOT` for the host's other users.
 
 use crate::files::environment;
-use crate::host::sidecar::paths::SETTINGS as SIDECAR_SETTINGS;
+use crate::host::sidecar::paths::{self as sidecar, SETTINGS as SIDECAR_SETTINGS};
 use crate::host::{names, system};
 use crate::wire::local::{ACCOUNTS_ROOT, SOCKET_NAME};
+use rustix::fs::{Access, access};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-/// A cluster that has a node on this machine.
+/// A cluster that has a node or a sidecar on this machine.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct InstalledCluster {
     pub(crate) name: String,
-    /// The sockets of its nodes, of which there is at least one. Those that exist come first.
+    /// The sockets to use, of which there is at least one. Those that exist come first.
     pub(crate) sockets: Vec<PathBuf>,
 }
 
@@ -23,11 +25,47 @@ pub(crate) struct InstalledCluster {
 pub(crate) fn clusters() -> Vec<InstalledCluster> {
     let [state, public, settings] = [system::STATE, ACCOUNTS_ROOT, system::SETTINGS].map(Path::new);
     let mut clusters = system_wide(state, public, settings);
+    let [settings, run] = ["/etc", "/run"].map(|top| Path::new(top).join(sidecar::ACCOUNT));
+    add_sidecars(&mut clusters, &settings, &run, rustix::process::geteuid().is_root());
     let home = || Some(environment::path("HOME")?.join(".local/state"));
     if let Some(state) = environment::path("XDG_STATE_HOME").or_else(home) {
         clusters.extend(in_data_directories(&state.join("paxos")));
     }
+    if let Some(own) = sidecar_of_this_binary()
+        && clusters.iter().all(|cluster| cluster.name != own.name)
+    {
+        clusters.push(own);
+    }
     clusters
+}
+
+/// Adds the system-wide sidecars to the `clusters` of the system-wide nodes.
+///
+/// If a cluster has both, the members of the sidecar's group get the sidecar, and all others get
+/// the node. Nobody gets both, because the two sockets act as different users, and a write that was
+/// retried on the other socket could be applied twice.
+fn add_sidecars(clusters: &mut Vec<InstalledCluster>, settings: &Path, run: &Path, is_root: bool) {
+    for directory in entries(settings).into_iter().filter(|directory| is_installed(directory)) {
+        let name = file_name(&directory);
+        let is_member = !is_root && access(run.join(&name), Access::EXEC_OK).is_ok();
+        let sockets = vec![run.join(&name).join(sidecar::SOCKET)];
+        match clusters.iter_mut().find(|cluster| cluster.name == name) {
+            Some(cluster) if is_member => cluster.sockets = sockets,
+            Some(_) => {}
+            None => clusters.push(InstalledCluster { name, sockets }),
+        }
+    }
+}
+
+/// Returns the sidecar that was installed without root together with the running binary, in
+/// `DIR/CLUSTER/sidecar@HOST/`.
+fn sidecar_of_this_binary() -> Option<InstalledCluster> {
+    let binary = std::env::current_exe().ok()?;
+    let directory = binary.parent()?;
+    let name = file_name(directory.parent()?);
+    let is_deployed =
+        [SIDECAR_SETTINGS, sidecar::OWNER].iter().all(|it| directory.join(it).exists());
+    is_deployed.then(|| InstalledCluster { name, sockets: vec![directory.join(sidecar::SOCKET)] })
 }
 
 fn system_wide(state: &Path, public: &Path, settings: &Path) -> Vec<InstalledCluster> {
@@ -80,7 +118,7 @@ fn file_name(path: &Path) -> String {
 }
 
 /// Returns the sorted entries of `directory`, or an empty list if it cannot be read.
-fn entries(directory: &Path) -> Vec<PathBuf> {
+pub(super) fn entries(directory: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut paths = Vec::from_iter(entries.map(|entry| entry.path()));
     paths.sort();
@@ -90,6 +128,24 @@ fn entries(directory: &Path) -> Vec<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sidecar_counts_as_a_cluster_and_root_prefers_the_node() {
+        let root = tempfile::tempdir().unwrap();
+        let [settings, run] = ["etc", "run"].map(|it| root.path().join(it));
+        for cluster in ["both", "stopped"] {
+            std::fs::create_dir_all(settings.join(cluster)).unwrap();
+            std::fs::write(settings.join(cluster).join(SIDECAR_SETTINGS), "").unwrap();
+        }
+        std::fs::create_dir_all(run.join("both")).unwrap();
+        for (is_root, socket) in [(true, "node".into()), (false, run.join("both/paxos.sock"))] {
+            let node = InstalledCluster { name: "both".to_owned(), sockets: vec!["node".into()] };
+            let mut clusters = vec![node];
+            add_sidecars(&mut clusters, &settings, &run, is_root);
+            let sockets = Vec::from_iter(clusters.into_iter().map(|cluster| cluster.sockets));
+            assert_eq!(sockets, [[socket], [run.join("stopped/paxos.sock")]]);
+        }
+    }
 
     #[test]
     fn stopped_nodes_count_wherever_their_data_is() {

@@ -8,6 +8,7 @@
 //!   process is root. Otherwise it runs under the supervisor built into the `paxos` binary.
 
 use super::background::Daemon;
+use super::command_link::CommandLink;
 use super::disk::remove_scratch;
 use super::install::check_not_noexec;
 use super::local::context;
@@ -228,6 +229,9 @@ pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
         context(paths, format!("remove {}", path.display()), removed)?;
     }
     let was_last = context(paths, "remove unused shared files", system::remove_shared())?;
+    if was_last {
+        context(paths, "remove the paxos command", CommandLink::of_host().update())?;
+    }
     if let Some((systemd, _)) = paths.unit().filter(|_| was_last) {
         unit_context(paths, "remove its systemd unit", systemd.remove_template())?;
     }

@@ -8,17 +8,20 @@
 //! * [`local`] executes each call on this machine. The controller also uses it directly for local
 //!   nodes.
 //! * `inspect` inspects a node's files and process.
-//! * `installed` finds the clusters that have a node on the host.
+//! * `installed` finds the clusters that have a node or a sidecar on the host, and
+//!   `command_link` puts `paxos` on the `PATH`.
 //! * `ports` finds the process that holds a port.
 //! * [`remains`] summarises the write-ahead log of a stopped node.
 //! * `install` writes files, and `ownership` corrects the owner of files that root created.
 //! * [`lifecycle`] starts and stops a node.
-//! * `service` runs a node or a sidecar under [`systemd`] or in the [`background`].
+//! * `service` runs a node or a sidecar under [`systemd`] or in the [`background`], where
+//!   `logind` keeps it alive after the logout.
 //! * `probe`, `directory` and `disk` measure the host for `paxos-ctl check`.
 //! * `trial_login` and `test_listener` test SSH connections between hosts, also for
 //!   `paxos-ctl check`.
 
 pub mod background;
+pub(crate) mod command_link;
 pub(crate) mod directory;
 pub(crate) mod disk;
 pub(crate) mod inspect;

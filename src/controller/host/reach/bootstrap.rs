@@ -91,6 +91,8 @@ while read -r word size sum path; do
     until [ -z "$up" ] || run test -d "$up"; do up=${up%/*}; done;
     kind=$(run stat -f -c %T "${up:-/}" 2>/dev/null);
     if run test -x "${up:-/}"; then say "$directory $log $kind"; else say "closed $up"; fi ;;
+  clusters)
+    say "$(flat "$(ls -d /etc/paxos/*.started /etc/paxos-sidecar/*/ 2>/dev/null)")" ;;
   put)
     if [ "$(run sha256sum "$path" 2>/dev/null | cut -c1-64)" = "$sum" ]; then
       say have;
@@ -269,6 +271,14 @@ impl Bootstrap {
             would_log_in_memory: log != "yes" && mount::is_in_memory(file_system),
             ..HostState::default()
         })
+    }
+
+    /// Returns the clusters of which root has installed a node or a sidecar on the host.
+    pub(super) fn installed_clusters(&mut self) -> Result<Vec<String>, ConnectError> {
+        let paths = self.request("clusters - - -")?;
+        let names =
+            paths.split_whitespace().filter_map(|path| Path::new(path).file_name()?.to_str());
+        Ok(names.map(|name| name.strip_suffix(".started").unwrap_or(name).to_owned()).collect())
     }
 
     /// Uploads the executable `source` to `path`, unless an identical file is already there.

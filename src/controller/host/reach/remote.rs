@@ -22,7 +22,7 @@ use crate::host::sidecar::call::{AGENT as SIDECAR_AGENT, SidecarCall, SidecarSta
 use crate::host::sidecar::paths::SidecarPaths;
 use crate::host::wait::poll_until;
 use crate::host::watch::Watched;
-use crate::host::{Halted, HostState, Layout, NodePaths, release};
+use crate::host::{Halted, HostState, Layout, NodePaths, names, release};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -229,9 +229,10 @@ impl RemoteHost {
                 // There is no agent. If the sidecar's directory exists, its binary is missing.
                 (None, Some(Session::Shell(shell)), Task::Look(_) | Task::Remove) => {
                     let inspected = shell.look(&about.paths.settings_directory());
-                    inspected.map(|it| SidecarState {
-                        lacks_program: it.directory,
-                        ..Default::default()
+                    inspected.and_then(|it| {
+                        let installed_clusters = shell.installed_clusters()?;
+                        let lacks_program = it.directory;
+                        Ok(SidecarState { lacks_program, installed_clusters, ..Default::default() })
                     })
                 }
                 _ => Err(ConnectError::new("its binary is not installed", "deploy again")),
@@ -239,7 +240,11 @@ impl RemoteHost {
             // Close this session now, unless another sidecar task follows immediately. OpenSSH may
             // multiplex newer sessions to this host over this session's connection. Closing the
             // session later would therefore break them.
-            if !matches!(about.action, Task::Prepare { .. } | Task::Install { reload: false, .. }) {
+            let is_followed = matches!(
+                about.action,
+                Task::Prepare { .. } | Task::Install { reload: false, .. } | Task::Log(_)
+            );
+            if !is_followed || found.is_err() {
                 *session = None;
             }
             let found = found.map_err(|error| error.on_host(&paths, what))?;
@@ -329,10 +334,8 @@ impl RemoteHost {
         // missing too, which is checked below.
         let none = match call {
             Call::Find { files, .. } => {
-                let found = HostState {
-                    files: vec![None; files.len()],
-                    ..Self::inspect_by_shell(session, paths)?
-                };
+                let mut found = Self::inspect_by_shell(session, paths)?;
+                found.files = files.iter().map(|name| Self::read_by_shell(session, name)).collect();
                 return Ok(Answer::Found(Box::new(found)));
             }
             Call::LogTail(..) => return Ok(Answer::Lines(Vec::new())),
@@ -352,6 +355,16 @@ impl RemoteHost {
             return Err(HostError::new(paths, what, reason, hint));
         }
         Ok(none)
+    }
+
+    /// Reads a file of a host without an agent. Only the list of installed clusters exists there.
+    fn read_by_shell(session: &mut Option<Session>, name: &str) -> Option<Vec<u8>> {
+        match session {
+            Some(Session::Shell(shell)) if name == names::INSTALLED_CLUSTERS => {
+                Some(shell.installed_clusters().ok()?.join("\n").into())
+            }
+            _ => None,
+        }
     }
 
     /// Inspects a host without an agent, through the shell.

@@ -6,7 +6,8 @@
 use super::call::{Files, Setup, SidecarCall, SidecarState, Task};
 use super::paths::{ACCOUNT, CERTIFICATE, KEY, KNOWN_HOSTS, OWNER, SSH_CONFIG, SidecarPaths};
 use super::report::Report;
-use super::{client_cas, copies, paths, service};
+use super::{client_cas, copies, log, paths, service};
+use crate::host::agent::installed;
 use crate::host::agent::logind::KilledAtLogout;
 use crate::host::executable::{compare, describe, sha256};
 use crate::host::found::FileState;
@@ -58,6 +59,10 @@ pub(crate) fn execute(
         Task::Start(setup) => {
             service::restart(paths, setup).map_err(unable("start it"))?;
             wait_for_node(paths).map(|()| SidecarState::default())
+        }
+        Task::Log(lines) => {
+            let log = log::tail(paths, *lines).map_err(unable("read its log"))?;
+            Ok(SidecarState { log, ..SidecarState::default() })
         }
         Task::Remove => remove(paths).map_err(unable("remove it")),
         Task::Stop => {
@@ -120,6 +125,7 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
     let mut found =
         SidecarState { pid, report, key: public_key(paths)?, ..service::read_settings(paths)? };
     found.supports_stop = true;
+    found.installed_clusters = installed::clusters().into_iter().map(|it| it.name).collect();
     let recorded = copies::recorded(paths)?;
     found.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;
     found.ca_warnings = Some(client_cas::inspect(&found));
@@ -281,6 +287,7 @@ fn remove(paths: &SidecarPaths) -> io::Result<SidecarState> {
         left.extend(others.iter().map(|path| path.display().to_string()));
         let _not_empty = directory.parent().map(fs::remove_dir);
     }
+    service::update_command(paths)?;
     Ok(SidecarState { left, ..SidecarState::default() })
 }
 

@@ -67,6 +67,8 @@ pub(crate) enum Task {
     Stop,
     /// Like `Start`, but with the installed setup.
     Restart,
+    /// Returns this many lines from the end of the sidecar's log.
+    Log(usize),
 }
 
 /// The part of a sidecar's configuration that takes a restart to change.
@@ -136,6 +138,10 @@ pub(crate) struct SidecarState {
     pub(crate) lacks_program: bool,
     /// The files that `Task::Remove` kept because `paxos-ctl` did not create them.
     pub(crate) left: Vec<String>,
+    /// The lines that `Task::Log` requested.
+    pub(crate) log: Vec<String>,
+    /// The clusters among which the `paxos` command on the host chooses.
+    pub(crate) installed_clusters: Vec<String>,
     /// Always true after an inspection. Without it, `paxos-ctl` 0.6.0 refuses to stop the sidecar.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) supports_stop: bool,

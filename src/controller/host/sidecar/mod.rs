@@ -9,7 +9,7 @@
 //! * `service` starts and stops the process, in the same way as for a node.
 //! * `copies` installs TLS files and passwords.
 //! * `client_cas` checks the CA file with which the sidecar verifies TLS clients.
-//! * `report` queries the state of a running sidecar.
+//! * `report` queries the state of a running sidecar, and `log` reads its log.
 //!
 //! A sidecar's private key and access token never leave its host. A sidecar that belongs to another
 //! cluster is never changed.
@@ -18,6 +18,7 @@ pub(crate) mod actions;
 pub(crate) mod call;
 pub(crate) mod client_cas;
 pub(crate) mod copies;
+mod log;
 pub(crate) mod paths;
 pub(crate) mod report;
 pub(crate) mod service;

@@ -5,6 +5,7 @@ use super::call::{GroupRecord, SUPERVISED_SIDECAR, Setup, SidecarState};
 use super::copies;
 use super::paths::{ACCOUNT, GROUP_RECORD, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
 use crate::host::agent::background::Daemon;
+use crate::host::agent::command_link::CommandLink;
 use crate::host::agent::service::{self, Service};
 use crate::host::agent::systemd::Systemd;
 use crate::host::process::Identity;
@@ -18,7 +19,7 @@ use std::{fs, io};
 /// The free disk space required before a restart. It is more than a restart usually writes.
 const FREE_BYTES_MIN: usize = 1 << 20;
 
-fn systemd(paths: &SidecarPaths) -> Option<Systemd> {
+pub(super) fn systemd(paths: &SidecarPaths) -> Option<Systemd> {
     Systemd::running().filter(|_| paths.is_system_wide())
 }
 
@@ -85,7 +86,20 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
         lchown(paths.file(TOKEN), None, Some(account.group))?;
         fs::set_permissions(paths.file(TOKEN), fs::Permissions::from_mode(0o640))?;
     }
-    service::start(&sidecar).map(drop)
+    service::start(&sidecar)?;
+    update_command(paths)
+}
+
+/// Updates the host's `paxos` command after a system-wide sidecar was installed or removed.
+pub(super) fn update_command(paths: &SidecarPaths) -> io::Result<()> {
+    if !paths.is_system_wide() {
+        return Ok(());
+    }
+    match CommandLink::of_host().update() {
+        // The sidecar is useful without the command.
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
+        updated => updated,
+    }
 }
 
 /// Reads the sidecar's settings file, and the file that records its Unix group. All other fields of

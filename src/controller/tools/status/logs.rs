@@ -5,6 +5,7 @@
 //! buffered briefly so that late arrivals can be sorted in, and lost connections are retried
 //! indefinitely. The order is based on the nodes' wall clocks, and is used only for display.
 
+use super::sidecar_logs::{Followed, SidecarLog};
 use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
@@ -85,33 +86,32 @@ pub enum LogsEnd {
 /// Returns the last lines of each node's log. Fails if a log is unreadable or all logs are empty.
 pub(crate) fn last_lines(
     cluster: &Cluster,
-    names: &[String],
+    nodes: &[&NodeSpec],
     lines: usize,
 ) -> Result<Vec<(String, Vec<String>)>, Failure> {
-    let nodes = cluster.named_nodes(names)?;
     let read = |node: &&NodeSpec| {
         Ok((node.name.clone(), cluster.host.log_tail(&NodePaths::of(node), lines)?))
     };
     let logs = nodes.iter().map(read).collect::<Result<Vec<_>, Failure>>()?;
-    if logs.iter().any(|(_, lines)| !lines.is_empty()) {
+    if nodes.is_empty() || logs.iter().any(|(_, lines)| !lines.is_empty()) {
         return Ok(logs);
     }
-    must_be_here(cluster, &nodes)?;
+    must_be_here(cluster, nodes)?;
     let names = logs.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>();
     let message = format!("there is no log yet for {}", names.join(", "));
     let hint = ctl_hint!("deploy the nodes first; {} shows what that would do", "plan");
     Err(Failure::new(Code::NotFound, message, hint))
 }
 
-/// Passes the nodes' lines to `show` in time order, until `show` returns false. Empty `names` means
-/// all nodes. Fails if no node's log can be read.
+/// Passes the lines of `nodes` to `show` in time order, until `show` returns false. In follow mode,
+/// the lines of `sidecars` are merged in. Fails if no node's log can be read.
 pub(crate) fn merged_logs(
     cluster: &Cluster,
-    names: &[String],
+    nodes: &[&NodeSpec],
+    sidecars: &[SidecarLog],
     request: LogRequest,
     show: &mut dyn FnMut(Shown) -> bool,
 ) -> Result<LogsEnd, Failure> {
-    let nodes = cluster.named_nodes(names)?;
     let node_client = cluster.node_client()?;
     let (sender, queue) = mpsc::channel(QUEUE_LINES);
     let source = |node: &&NodeSpec| Source {
@@ -124,6 +124,9 @@ pub(crate) fn merged_logs(
         is_outage_reported: false,
     };
     let sources: Vec<Source> = nodes.iter().map(source).collect();
+    if request.follow {
+        sidecars.iter().for_each(|log| follow_sidecar(log.clone(), request.lines, sender.clone()));
+    }
     drop(sender);
     let count = sources.len();
     node_client.run(async move {
@@ -141,13 +144,36 @@ pub(crate) fn merged_logs(
                     failures = read.into_iter().flatten().collect();
                 }
                 ended = &mut showing => {
-                    let all_failed = is_read && failures.len() == count;
+                    let all_failed = is_read && count > 0 && failures.len() == count;
                     return if all_failed { Err(all_failed_error(&failures)) } else { Ok(ended) };
                 }
                 _ = &mut interrupted => return Ok(LogsEnd::Interrupted),
             }
         }
     })
+}
+
+/// Starts a thread that sends a sidecar's lines to `queue`. Nobody waits for the thread, because it
+/// may be blocked on a host when the user presses Ctrl-C.
+fn follow_sidecar(log: SidecarLog, lines: usize, queue: mpsc::Sender<Shown>) {
+    std::thread::spawn(move || {
+        let mut at = Moment::default();
+        log.follow(lines, |event| {
+            let shown = match event {
+                Followed::Trouble(text) => Shown::ConnectError(text),
+                Followed::Line(text) => {
+                    // A line without a timestamp inherits the previous timestamp.
+                    at = time_of(&text).unwrap_or(at);
+                    Shown::Line(NodeLine {
+                        at,
+                        node: log.sidecar.key_name(),
+                        body: Body::Line(text),
+                    })
+                }
+            };
+            queue.blocking_send(shown).is_ok()
+        });
+    });
 }
 
 fn all_failed_error(failures: &[String]) -> Failure {

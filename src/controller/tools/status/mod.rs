@@ -2,12 +2,13 @@
 //!
 //! `overview` summarizes the nodes' status reports. `advice` suggests disaster recovery if too many
 //! nodes are lost. `access` reports nodes that admit different users. `logs` merges the logs of all
-//! nodes.
+//! nodes, and those that `sidecar_logs` reads.
 
 mod access;
 pub(crate) mod advice;
 pub(crate) mod logs;
 pub(crate) mod overview;
+pub(crate) mod sidecar_logs;
 pub(crate) mod sidecars;
 
 use super::status::advice::advise;

@@ -1,0 +1,98 @@
+//! Reads the logs of sidecars through their hosts, for `paxos-ctl logs`.
+
+use crate::facts::cluster::Cluster;
+use crate::facts::sidecars::Sidecar;
+use crate::host::interface::Host;
+use crate::host::sidecar::call::Task;
+use crate::keys::ClusterKeys;
+use crate::wire::error::Failure;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a log that is being followed is read.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How many lines each of those reads returns.
+const WINDOW_LINES: usize = 1000;
+
+/// The log of one sidecar.
+#[derive(Clone)]
+pub(crate) struct SidecarLog {
+    pub(crate) sidecar: Sidecar,
+    keys: Option<Arc<ClusterKeys>>,
+    host: Arc<dyn Host>,
+}
+
+/// An event of a log that is being followed.
+pub(super) enum Followed {
+    Line(String),
+    /// Some lines are missing, or will arrive late.
+    Trouble(String),
+}
+
+impl SidecarLog {
+    pub(crate) fn of(cluster: &Cluster, sidecars: Vec<Sidecar>) -> Vec<SidecarLog> {
+        let keys = cluster.open_keys().ok().flatten().map(Arc::new);
+        let log = |sidecar| SidecarLog { sidecar, keys: keys.clone(), host: cluster.host.clone() };
+        sidecars.into_iter().map(log).collect()
+    }
+
+    pub(crate) fn last_lines(&self, lines: usize) -> Result<Vec<String>, Failure> {
+        Ok(self.sidecar.execute_on(&*self.host, self.keys.as_deref(), Task::Log(lines))?.log)
+    }
+
+    /// Passes the last `lines` lines to `send`, and then each new line, until `send` returns false.
+    #[expect(clippy::disallowed_methods, reason = "the agent only responds to requests")]
+    pub(super) fn follow(&self, lines: usize, mut send: impl FnMut(Followed) -> bool) {
+        let mut before: Option<Vec<String>> = None;
+        let mut is_outage_reported = false;
+        loop {
+            let mut events = Vec::new();
+            match self.last_lines(lines.max(WINDOW_LINES)) {
+                Ok(now) => {
+                    let shown = match &before {
+                        Some(before) => overlap(before, &now),
+                        None => now.len().saturating_sub(lines),
+                    };
+                    if before.is_some() && shown == 0 && now.len() >= WINDOW_LINES {
+                        let name = self.sidecar.key_name();
+                        events.push(Followed::Trouble(format!("{name}: lines were skipped")));
+                    }
+                    events.extend(now[shown..].iter().cloned().map(Followed::Line));
+                    before = Some(now);
+                    is_outage_reported = false;
+                }
+                Err(Failure { message, .. }) if !is_outage_reported => {
+                    events.push(Followed::Trouble(format!("{message}; retrying")));
+                    is_outage_reported = true;
+                }
+                Err(_) => {}
+            }
+            if !events.into_iter().all(&mut send) {
+                return;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+}
+
+/// Returns how many lines at the start of `now` repeat the end of `before`.
+fn overlap(before: &[String], now: &[String]) -> usize {
+    let repeats = |count: &usize| now.starts_with(&before[before.len() - count..]);
+    (1..=before.len()).rev().find(repeats).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_lines_after_the_previous_read_are_new() {
+        let lines = |text: &str| Vec::from_iter(text.chars().map(String::from));
+        for (before, now, shown) in
+            [("", "ab", 0), ("ab", "ab", 2), ("ab", "abb", 2), ("abc", "cde", 1), ("ab", "x", 0)]
+        {
+            assert_eq!(overlap(&lines(before), &lines(now)), shown, "{before} {now}");
+        }
+    }
+}

@@ -22,6 +22,7 @@ use self::clients::Clients;
 use crate::{linearizable, permit};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 use support::skip::skip;
 
 /// The path of the systemd binary.
@@ -80,6 +81,9 @@ fn succeeds_in_namespaces(namespaces: &[&str], script: &str) -> bool {
 /// Runs `scripts/testbed` and returns its output. On failure, prints the whole output and panics
 /// with the last lines, which give the cause.
 fn testbed(args: &[&str]) -> String {
+    // Only one test bed with systemd can exist at a time.
+    static WITH_SYSTEMD: Mutex<()> = Mutex::new(());
+    let _alone = (args[0] == "systemd").then(|| WITH_SYSTEMD.lock());
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/testbed");
     let mut command = Command::new("sh");
     command.args(["-c", r#"exec "$0" "$@" 2>&1"#]).arg(script);
@@ -137,6 +141,25 @@ fn local_accounts_can_use_their_node_with_and_without_systemd() {
     for args in [&["accounts"][..], &["systemd", "accounts"]] {
         assert!(testbed(args).contains("accounts: all held"));
     }
+}
+
+#[test]
+#[ignore = "slow, so .ci/run runs it; see the tests of Ansible's inventories in tests/programs"]
+fn a_fleet_is_deployed_from_ansibles_inventories_to_strict_hosts() {
+    let ansible = Command::new("ansible-inventory").arg("--version").stdin(Stdio::null()).output();
+    let ansible_missing = ansible.is_err().then(|| "Ansible is not installed".to_owned());
+    let has_sessions = Path::new("/usr/share/pam-configs/systemd").exists();
+    let logind_missing = || (!has_sessions).then(|| "libpam-systemd is not installed".to_owned());
+    if let Some(reason) = ansible_missing
+        .or_else(testbed_unavailable)
+        .or_else(systemd_unavailable)
+        .or_else(logind_missing)
+    {
+        skip(&reason);
+        return;
+    }
+    let _permit = permit::ordinary();
+    assert!(testbed(&["systemd", "fleet"]).contains("all checks of the fleet passed"));
 }
 
 /// Returns the path in an environment variable.

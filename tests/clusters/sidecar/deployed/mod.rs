@@ -4,4 +4,5 @@
 mod certificates;
 mod etcd_port;
 mod fixture;
+mod fleet;
 mod lifecycle;

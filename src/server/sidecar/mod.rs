@@ -179,8 +179,10 @@ async fn shut_down(
     cluster.set_trouble(Some(limiter::shutting_down().message));
     limiter.closing.cancel();
     let drained = async {
-        limiter.emptied().await;
+        // A slow request on another API must leave time for the etcd API.
+        let _finished_below = tokio::time::timeout(SHUTDOWN_TIMEOUT / 2, limiter.emptied()).await;
         etcd_drain.run().await;
+        limiter.emptied().await;
     };
     let is_idle = tokio::time::timeout(SHUTDOWN_TIMEOUT, drained).await.is_ok();
     close_listeners();

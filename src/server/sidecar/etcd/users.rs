@@ -172,7 +172,9 @@ async fn with_passwords(
                         Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
                     );
                     if is_transient {
-                        listed.login = before.get(name).and_then(|(it, _)| it.login.clone());
+                        // New permissions may be meant only for a new password.
+                        let same = before.get(name).filter(|(it, _)| it.delegation == *delegation);
+                        listed.login = same.and_then(|(it, _)| it.login.clone());
                     }
                     // Do not log the path. An operator may have put the password itself into
                     // `password_file` by mistake.
@@ -219,9 +221,9 @@ impl Users {
                 sleep(RELOAD_INTERVAL).await;
                 continue;
             };
-            // A node without a store reports no version.
+            // A node without a store reports no version, which leaves the doubt.
             let version = status.json["cluster_version"].as_u64();
-            let is_old = version.is_some_and(|version| version < TOKENS_VERSION);
+            let is_old = version.is_none_or(|version| version < TOKENS_VERSION);
             self.issues_old_tokens.send_replace(Some(is_old));
             if !is_old {
                 return;

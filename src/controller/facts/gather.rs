@@ -173,6 +173,12 @@ fn with_bundles_from_log(
         && facts.operator
     {
         query_running_nodes(cluster, &keys, &mut facts)?;
+    } else if let Some(state) = &facts.state {
+        // The operator cannot log in until the deployment has issued a certificate.
+        let is_running = |node: &&NodeSpec| facts.nodes[&node.name].running.is_some();
+        let running = cluster.topology.nodes.iter().filter(is_running);
+        let statuses = cluster.statuses_via_hosts(state, &Vec::from_iter(running));
+        facts.reported = statuses.iter().max_by_key(|it| it.chosen_slot).map(Membership::from);
     }
     check_binaries(cluster, &mut facts);
 
@@ -195,10 +201,14 @@ fn unrevoked_keys(
     let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
     let mut members = cluster.unlisted_members()?;
     // A compromised node must not get the key of a remaining node revoked, by reporting its ID.
-    members.retain(|member| cluster.topology.nodes.iter().all(|node| node.id.0 != member.id));
+    members.retain(|(_, id)| cluster.topology.nodes.iter().all(|node| node.id.0 != *id));
     for name in removed {
-        let member = members.iter().find(|member| member.name == *name);
-        let certified = member.and_then(|it| keys.certified_key(NodeId(it.id), &certificates));
+        let ids: Vec<u64> =
+            members.iter().filter(|(member, _)| member == name).map(|(_, id)| *id).collect();
+        let certified = match ids[..] {
+            [id] => keys.certified_key(NodeId(id), &certificates),
+            _ => None,
+        };
         if let Some(key) = keys.unrevoked_key(name).or(certified) {
             unrevoked.insert(name.clone(), key);
         }

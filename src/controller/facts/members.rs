@@ -4,14 +4,31 @@
 
 use super::cluster::Cluster;
 use super::observe::client::NodeResponse;
-use super::state::{KnownMember, KnownMembers};
+use super::state::ClusterState;
 use crate::desired::NodeSpec;
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
 use crate::paxos::members::change::is_node_name;
 use crate::wire::error::Failure;
 use crate::wire::show::report::StatusReport;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The names and IDs of members. A name occurs twice if the nodes disagree about its ID.
+pub(crate) type Members = BTreeSet<(String, u64)>;
+
+/// Returns the members that at least half of the nodes report. Among three or more nodes, a single
+/// one that is compromised or lags behind can neither hide a member nor invent one.
+fn agreed_members(statuses: &[StatusReport]) -> Members {
+    let mut reports: BTreeMap<(String, u64), usize> = BTreeMap::new();
+    for status in statuses {
+        let members: Members = status.members.iter().map(|it| (it.name.clone(), it.id.0)).collect();
+        for member in members {
+            *reports.entry(member).or_default() += 1;
+        }
+    }
+    reports.retain(|_, count| 2 * *count >= statuses.len());
+    reports.into_keys().collect()
+}
 
 /// Returns the advice for members that the inventory lacks. `names` is separated by commas.
 pub(crate) fn hint_to_list(names: &str) -> String {
@@ -23,34 +40,39 @@ pub(crate) fn hint_to_list(names: &str) -> String {
 }
 
 impl Cluster {
-    /// Returns the members according to the most advanced of `nodes`. The nodes are asked through
-    /// their hosts, which works without a valid certificate.
-    pub(crate) fn members_known_to(
+    /// Returns the statuses of those `nodes` that know the members of this cluster. The nodes are
+    /// asked through their hosts, which works without a valid certificate.
+    pub(crate) fn statuses_via_hosts(
         &self,
+        state: &ClusterState,
         nodes: &[&NodeSpec],
-    ) -> Result<Vec<KnownMember>, Failure> {
-        let Some(state) = self.state()? else { return Ok(Vec::new()) };
-        // Until a recovery is complete, the survivors still report the nodes that were lost.
-        if state.recoveries.iter().any(|recovery| !recovery.done) {
-            return Ok(state.known().members);
-        }
+    ) -> Vec<StatusReport> {
         let statuses = in_parallel(nodes, |node| self.host.status(&NodePaths::of(node)).ok());
         let is_usable = |status: &StatusReport| {
             status.cluster_id.as_ref() == Some(&state.cluster_id)
                 && !status.members.is_empty()
                 && status.members.iter().all(|member| is_node_name(&member.name))
         };
-        let usable = statuses.into_iter().flatten().filter(is_usable);
-        Ok(match usable.max_by_key(|status| status.chosen_slot) {
-            Some(newest) => KnownMembers::from(&newest).members,
-            None => state.known().members,
-        })
+        statuses.into_iter().flatten().filter(is_usable).collect()
+    }
+
+    /// Returns the members according to `nodes`.
+    pub(crate) fn members_known_to(&self, nodes: &[&NodeSpec]) -> Result<Members, Failure> {
+        let Some(state) = self.state()? else { return Ok(Members::new()) };
+        // Until a recovery is complete, the survivors still report the nodes that were lost.
+        let is_recovering = state.recoveries.iter().any(|recovery| !recovery.done);
+        let statuses =
+            if is_recovering { Vec::new() } else { self.statuses_via_hosts(&state, nodes) };
+        if statuses.is_empty() {
+            return Ok(state.known().members.into_iter().map(|it| (it.name, it.id)).collect());
+        }
+        Ok(agreed_members(&statuses))
     }
 
     /// Returns the members that the inventory does not list, according to all of its nodes.
-    pub(crate) fn unlisted_members(&self) -> Result<Vec<KnownMember>, Failure> {
+    pub(crate) fn unlisted_members(&self) -> Result<Members, Failure> {
         let mut members = self.members_known_to(&self.named_nodes(&[])?)?;
-        members.retain(|member| self.topology.node(&member.name).is_none());
+        members.retain(|(name, _)| self.topology.node(name).is_none());
         Ok(members)
     }
 
@@ -79,6 +101,17 @@ mod tests {
     use super::*;
     use crate::apply::rotation::test_cluster::TestCluster;
     use paxos_ssh_protocol::internal::status::sample;
+
+    #[test]
+    fn one_node_of_three_neither_hides_nor_invents_a_member() {
+        let honest = agreed_members(&[sample()]);
+        assert_eq!(honest.len(), 3);
+        let mut lying = StatusReport { chosen_slot: u64::MAX, ..sample() };
+        lying.members[0].name = "invented".to_owned();
+        lying.members[1] = lying.members[0].clone();
+        assert_eq!(agreed_members(&[lying.clone(), sample(), sample()]), honest);
+        assert!(agreed_members(&[lying, sample()]).is_superset(&honest));
+    }
 
     #[test]
     fn a_minority_of_the_nodes_cannot_name_a_new_address() {

@@ -35,7 +35,7 @@ impl Choice {
         let runs = runs(&cluster.keys_dir).unwrap_or_default();
         let is_decisive = |run: &&Run| match run.verb.as_str() {
             "upgrade" | "rollback" => true,
-            "deploy" => run.is_done(),
+            "deploy" => run.is_done() && !run.words.iter().any(|it| it.starts_with("--limit")),
             _ => false,
         };
         match runs.iter().find(is_decisive) {
@@ -63,11 +63,11 @@ impl Choice {
 /// Returns a key that sorts releases from old to new. A pre-release such as `0.7.0-rc1` comes
 /// before its release. Builds of one version are sorted by the newest cluster version that they
 /// support.
-fn release_order(build: &Build) -> (Vec<u64>, bool, u16) {
-    let without_metadata = build.version.split('+').next().unwrap_or_default();
-    let is_final = !without_metadata.contains('-');
-    let numbers = without_metadata.split(['.', '-']).take(3).map_while(|part| part.parse().ok());
-    (numbers.collect(), is_final, build.cluster_versions.1)
+fn release_order(build: &Build) -> (Vec<u64>, bool, &str, u16) {
+    let version = build.version.split('+').next().unwrap_or_default();
+    let (numbers, pre_release) = version.split_once('-').unwrap_or((version, ""));
+    let numbers = numbers.split('.').map_while(|part| part.parse().ok()).collect();
+    (numbers, pre_release.is_empty(), pre_release, build.cluster_versions.1)
 }
 
 #[cfg(test)]
@@ -75,8 +75,15 @@ mod tests {
     use super::*;
 
     /// Releases from old to new, each with its newest cluster version.
-    const RELEASES: [(&str, u16); 6] =
-        [("0.6.0", 7), ("0.6.0", 8), ("0.7.0-rc1", 8), ("0.7.0", 8), ("0.10.0", 8), ("1.0.0", 9)];
+    const RELEASES: [(&str, u16); 7] = [
+        ("0.6.0", 7),
+        ("0.6.0", 8),
+        ("0.7.0-rc1", 8),
+        ("0.7.0-rc2", 8),
+        ("0.7.0", 8),
+        ("0.10.0", 8),
+        ("1.0.0", 9),
+    ];
 
     fn keeps(choice: Choice, installed: (&str, u16), wanted: (&str, u16)) -> bool {
         let build = |(version, newest): (&str, u16)| Build {

@@ -125,6 +125,21 @@ fn with_all_nodes_down_rollback_reads_the_version_from_the_disks() {
     assert!(output.contains("rollback is no longer possible"), "{output}");
 }
 
+/// A deployment never installs an older release, so `resume` must not fall back to one.
+#[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of upgrades"]
+fn resume_finishes_a_rollback_that_reached_only_some_hosts() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    let ctl = Controller::new(&cluster);
+    let binary = next_release::binary(&cluster);
+    ctl.run(&["upgrade", "--binary", binary.to_str().unwrap(), "--yes"]).expect(0);
+    assert!(ctl.kill_at_step(ROLLBACK, 1), "the rollback finished before step 1");
+    wait_until_nodes_are_stable(&cluster);
+    ctl.run(&["resume", "--yes"]).expect(0);
+    ctl.assert_converged(THIS_VERSION);
+}
+
 /// Without `--binary`, `paxos-ctl` installs its own binary on the nodes.
 #[test]
 #[ignore = "slow, so .ci/run runs it; see the other tests of upgrades"]

@@ -75,13 +75,17 @@ pub(crate) fn options(
     }
     let mut remove = Vec::new();
     if prune && let Some(state) = cluster.state()? {
-        remove.extend(cluster.unlisted_members()?.into_iter().map(|member| member.name));
+        remove.extend(cluster.unlisted_members()?.into_iter().map(|(name, _)| name));
         // An interrupted run may have removed a member without revoking its key.
         if let Some(keys) = cluster.open_keys()? {
             let mut former = recorded_nodes(cluster);
-            former.retain(|it| !remove.contains(it) && keys.is_trusted_as(it, &state.removed));
+            former.retain(|it| keys.is_trusted_as(it, &state.removed));
             remove.extend(former);
+            let recorded = state.known().members.into_iter().map(|member| member.name);
+            remove.extend(recorded.filter(|name| keys.unrevoked_key(name).is_some()));
         }
+        remove.sort();
+        remove.dedup();
         remove.retain(|name| cluster.topology.node(name).is_none());
     }
     Ok(DeployOptions {

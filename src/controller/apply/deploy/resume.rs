@@ -18,7 +18,7 @@ use crate::facts::journal::Run;
 use crate::plan::step::Unfinished;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::one_line;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// What is left of an unfinished run.
 pub(crate) enum Remaining {
@@ -38,14 +38,11 @@ pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failu
     if run.verb.starts_with(PREFIX) {
         return KeyOperation::completing(run, epoch(cluster)?).map(Remaining::Keys);
     }
-    // An upgrade, rollback or restore records the binary or backup to install in the controller's
-    // state file. If the run got that far, an ordinary deployment completes it.
-    let deployment = Operation::Deploy(DeployOptions::resumed(&[]));
     Ok(Remaining::Nodes(match Operation::of(run)? {
-        Operation::Upgrade { program, .. } | Operation::Rollback { program, .. }
-            if is_target_binary(cluster, &program) =>
-        {
-            deployment
+        // The file that the operator named may be gone, so prefer the stored copy.
+        Operation::Upgrade { program, binary } => {
+            let binary = stored_target(cluster, &program).unwrap_or(binary);
+            Operation::Upgrade { program, binary }
         }
         Operation::Rollback { program, binary } => {
             let previous = previous(cluster)?.name();
@@ -58,7 +55,10 @@ pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failu
             Operation::Rollback { program, binary }
         }
         Operation::Restart(_) => Operation::Restart(left_to_restart(cluster, run)?),
-        Operation::Restore { .. } if is_begun(cluster)? => deployment,
+        // Once the state file records the backup, an ordinary deployment completes a restore.
+        Operation::Restore { .. } if is_begun(cluster)? => {
+            Operation::Deploy(DeployOptions::resumed(&[]))
+        }
         operation => operation,
     }))
 }
@@ -245,11 +245,11 @@ fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure>
     Ok(left)
 }
 
-/// Returns whether the controller's state file records `name` as the binary that the nodes should
-/// run.
-fn is_target_binary(cluster: &Cluster, name: &str) -> bool {
-    let chosen = cluster.state().ok().flatten().and_then(|state| state.program);
-    chosen.is_some_and(|program| program.name() == name)
+/// Returns the stored copy of the binary `name`, if the state file records it as the one that the
+/// nodes should run.
+fn stored_target(cluster: &Cluster, name: &str) -> Option<PathBuf> {
+    let target = cluster.state().ok()??.program?;
+    (target.name() == name).then(|| target.path(&cluster.keys_dir))
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl<'a> KeyManager<'a> {
     /// nor a member.
     pub(crate) fn leaving_out(self, left_out: &'a [String]) -> Result<KeyManager<'a>, Failure> {
         for name in left_out.iter().filter(|name| self.cluster.topology.node(name).is_none()) {
-            if self.cluster.unlisted_members()?.iter().all(|member| member.name != *name) {
+            if self.cluster.unlisted_members()?.iter().all(|(member, _)| member != name) {
                 return Err(self.cluster.unknown_node(name));
             }
         }

@@ -137,8 +137,7 @@ impl<'a> KeyManager<'a> {
         }
         self.publish(keys, &delivered, on_step)?;
         // A member that the inventory does not list cannot be reached, so it counts as missed.
-        for member in self.cluster.members_known_to(&self.active(&delivered))? {
-            let name = member.name;
+        for (name, _) in self.cluster.members_known_to(&self.active(&delivered))? {
             if topology.node(&name).is_some() {
                 continue;
             }
@@ -157,8 +156,10 @@ impl<'a> KeyManager<'a> {
     /// Fails if the cluster has a member that the inventory does not list. Such a member gets no
     /// new certificates, so dropping a CA would lock it out.
     pub(super) fn must_list_all_members(&self) -> Result<(), Failure> {
-        let unlisted = self.cluster.unlisted_members()?.into_iter().map(|member| member.name);
-        let unlisted: Vec<String> = unlisted.filter(|it| !self.left_out.contains(it)).collect();
+        let members = self.cluster.members_known_to(&self.nodes_not_left_out())?;
+        let mut unlisted: Vec<String> = members.into_iter().map(|(name, _)| name).collect();
+        unlisted
+            .retain(|it| self.cluster.topology.node(it).is_none() && !self.left_out.contains(it));
         if unlisted.is_empty() {
             return Ok(());
         }

@@ -88,7 +88,8 @@ pub(super) enum Verb {
 
 #[derive(clap::Args)]
 pub(super) struct Force {
-    /// Continues even if the cluster cannot spare a node, which may cause an outage
+    /// Continues even if the cluster cannot spare a node, which may cause an outage, or if the
+    /// inventory lacks a member
     #[arg(long)]
     force: bool,
 }

@@ -53,8 +53,16 @@ fn complete(
             wait_until_serving(cluster)?;
             Ok(reply)
         }
-        Operation::Upgrade { binary, .. } => upgrade(cluster, given, &binary),
-        Operation::Rollback { .. } => rollback(cluster, given),
+        Operation::Upgrade { binary, .. } => {
+            let reply = upgrade(cluster, given, &binary)?;
+            wait_until_serving(cluster)?;
+            Ok(reply)
+        }
+        Operation::Rollback { .. } => {
+            let reply = rollback(cluster, given)?;
+            wait_until_serving(cluster)?;
+            Ok(reply)
+        }
         Operation::Raise(version) => raise(cluster, given, version),
         Operation::Scale(voters) => scale_to(cluster, given, voters),
         // Every node has been restarted already. Do not call `restart`, which treats an empty list

@@ -95,18 +95,21 @@ pub(crate) fn find(
 
 /// Describes the node's installed binary, unless its checksum is `wanted`.
 fn other_binary(paths: &NodePaths, wanted: &Digest) -> Option<OtherBinary> {
-    let installed = paths.executable();
-    if executable::sha256(&installed).is_ok_and(|sum| sum == *wanted) {
+    let is_wanted = |path: &Path| executable::sha256(path).is_ok_and(|sum| sum == *wanted);
+    let mut installed = paths.executable();
+    if is_wanted(&installed) {
         return None;
     }
-    // The clusters of a host share the installed binary. If this node was last started with a
-    // different one, the installed binary may be meant for another cluster.
-    if let Layout::System { cluster } = &paths.layout
-        && let Ok(started) =
-            Path::new(system::SETTINGS).join(unit::program_name(cluster)).canonicalize()
-        && installed.canonicalize().is_ok_and(|installed| installed != started)
-    {
-        return None;
+    // The clusters of a host share the installed binary, so it may be meant for another cluster.
+    // What counts is the one with which this node was last started.
+    if let Layout::System { cluster } = &paths.layout {
+        let started = Path::new(system::SETTINGS).join(unit::program_name(cluster));
+        if is_wanted(&started) {
+            return None;
+        }
+        if started.exists() {
+            installed = started;
+        }
     }
     executable::describe(&installed)
 }

@@ -65,8 +65,10 @@ impl Includes {
             Err(error) => return Err(unreadable(error)),
         };
         // Whoever can write the file can run commands as this user, through `ProxyCommand`. As in
-        // Debian's `ssh`, the user's own group may write, because a umask of 002 is common.
-        let is_own_group = metadata.gid() == rustix::process::getgid().as_raw();
+        // Debian's `ssh`, the user's private group may write, because a umask of 002 is common.
+        // Such a group has the same number as the user.
+        let group = rustix::process::getgid().as_raw();
+        let is_own_group = metadata.gid() == group && group == rustix::process::getuid().as_raw();
         let forbidden = if is_own_group { 0o002 } else { 0o022 };
         let owners = [0, rustix::process::getuid().as_raw()];
         if !owners.contains(&metadata.uid()) || metadata.mode() & forbidden != 0 {

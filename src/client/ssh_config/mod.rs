@@ -664,6 +664,7 @@ Host node2
         assert_eq!(config.hosts.len(), 1);
         assert_eq!(config.hosts[0].port, Some(2));
         assert!(parse("Match host a\n").is_err());
+        assert!(parse("Host a\n Port 2\nMatch all\n Port 3\n").is_ok());
         let unknown = config.node("any", None).err().unwrap().to_string();
         assert!(unknown.contains("omit --to"), "{unknown}");
     }

@@ -86,6 +86,7 @@ pub(super) fn sections(
             // node is available. The options under it must not apply to an individual node, so use
             // an empty list of patterns, which matches no host.
             "match" if is_any_node(&args) => Patterns::default(),
+            "match" if is_all(&args) => vec!["*".to_owned()].into(),
             "match" => return Err((at, "match is not supported".to_owned())),
             "include" => {
                 included = include(&at, &args, &current, includes)?;
@@ -129,6 +130,11 @@ fn include(
         }
     }
     Ok(all)
+}
+
+/// Returns whether these are the arguments of `Match all`, which means the same as `Host *`.
+fn is_all(args: &[String]) -> bool {
+    matches!(args, [word] if word.eq_ignore_ascii_case("all"))
 }
 
 /// Returns whether the first condition of a `Match` selects the alias `any`, which stands for any

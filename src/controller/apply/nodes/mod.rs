@@ -234,6 +234,7 @@ impl<'a> NodeManager<'a> {
             if node.is_none()
                 && let Some(paths) = recorded_paths(self.cluster, &member.name)
                 && let Some(login) = paths.connection.login()
+                && login.node_alias().is_none()
             {
                 let by_way_of = Some(login.loopback_proxy_command(&paths.listen));
                 contacts.push(Contact { proxy: by_way_of, ..direct.clone() });

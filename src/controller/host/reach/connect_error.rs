@@ -196,7 +196,8 @@ impl ConnectError {
             ),
             format!(
                 "in ~/.ssh/config, remove that Include or put it between the lines \"Match user \
-                 {cluster}\" and \"Host *\"; the node is then {cluster}@{host}"
+                 {cluster}\" and \"Host *\"; the node is then {cluster}@{host}. If you log in to \
+                 the host as {cluster}, choose another name"
             ),
         )
     }

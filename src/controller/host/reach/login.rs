@@ -156,6 +156,9 @@ impl Login {
     /// The test opens a new SSH connection. Over a shared (`ControlMaster`) connection, `ssh` would
     /// not print why the forwarding failed.
     pub(crate) fn forbids_forwarding(&self, port: u16) -> bool {
+        if self.node_alias().is_some() {
+            return true;
+        }
         type Results = HashMap<(Login, u16), Arc<OnceLock<bool>>>;
         static KNOWN: LazyLock<Mutex<Results>> = LazyLock::new(Mutex::default);
         let mut known = KNOWN.lock().expect("the lock is not poisoned");
@@ -208,20 +211,25 @@ impl Login {
     /// # Errors
     /// Returns an error message if `ssh` is missing or rejects its arguments.
     pub fn is_behind_another(&self) -> Result<bool, String> {
-        Ok(self.route()?.has_proxy)
+        // A node's proxy logs in to this host. If that login went to the node, it would start the
+        // same proxy again, without end.
+        let route = self.route()?;
+        Ok(route.has_proxy && route.node_alias.is_none())
     }
 
     /// Returns the `HostKeyAlias` of a node, if the user's ssh configuration applies that node's
     /// options to this host. `ssh` would then connect to the node instead of the host's sshd.
-    pub(super) fn node_alias(&self) -> Option<String> {
+    pub(crate) fn node_alias(&self) -> Option<String> {
         self.route().ok()?.node_alias
     }
 
     fn route(&self) -> Result<Route, String> {
-        static KNOWN: LazyLock<Mutex<HashMap<Login, Result<Route, String>>>> =
-            LazyLock::new(Mutex::default);
+        type Routes = HashMap<Login, Arc<OnceLock<Result<Route, String>>>>;
+        static KNOWN: LazyLock<Mutex<Routes>> = LazyLock::new(Mutex::default);
         let mut known = KNOWN.lock().expect("the lock is not poisoned");
-        known.entry(self.clone()).or_insert_with(|| self.query_route()).clone()
+        let route = Arc::clone(known.entry(self.clone()).or_default());
+        drop(known);
+        route.get_or_init(|| self.query_route()).clone()
     }
 
     fn query_route(&self) -> Result<Route, String> {

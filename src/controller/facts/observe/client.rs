@@ -10,6 +10,7 @@ use crate::host::node_command::run_on_node;
 use crate::host::reach::run::CommandOutput;
 use crate::keys::{ClusterKeys, OPERATOR};
 use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
+use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::host_principal;
 use crate::wire::error::{Code, Failure};
@@ -74,7 +75,7 @@ pub struct NodeClient {
 
 impl NodeClient {
     /// Creates a client that authenticates as the operator. Fails if the operator's key is missing
-    /// or readable by others, or if the certificate is not currently valid.
+    /// or readable by others, or if the certificate is revoked or not currently valid.
     pub fn new(keys: &ClusterKeys, cluster: &str) -> Result<NodeClient, Failure> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
@@ -82,6 +83,12 @@ impl NodeClient {
             Failure::new(Code::Internal, message, "check the limits of open files and threads")
         })?;
         let (key, certificate) = keys.person(OPERATOR)?;
+        if !keys.is_trusted(CaRole::Operator, &certificate) {
+            let message = "the operator's certificate in this keys directory is revoked, or its CA \
+                was replaced";
+            let hint = ctl_hint!("issue a new one: {}", "keys renew");
+            return Err(Failure::new(Code::BadSettings, message, hint));
+        }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         if certificate.valid_before() <= now.as_secs() {
             let message = "the operator's certificate has expired";

@@ -15,7 +15,7 @@ use super::status::advice::advise;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::found::{Facts, NodeFacts};
-use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, access_reports};
+use crate::facts::observe::client::{NodeClient, NodeResponse, QUERY_TIMEOUT, access_reports};
 use crate::facts::observe::differences;
 use crate::facts::observe::differences::Difference;
 use crate::facts::observe::membership::Membership;
@@ -25,7 +25,7 @@ use crate::facts::placement::homes::{Location, elsewhere};
 use crate::facts::placement::locate::recorded_members;
 use crate::facts::placement::mismatch::Mismatch;
 use crate::facts::state::KnownMember;
-use crate::facts::trust::{IF_KEYS_ARE_LOST, must_be_one_cluster};
+use crate::facts::trust::{Hosts, IF_KEYS_ARE_LOST, compare, must_be_one_cluster};
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths};
 use crate::plan::planner::plan_nodes;
@@ -70,7 +70,7 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
             seen.found.insert(node, Err(format!("{}; {}", failure.message, failure.hint)));
         }
     }
-    let client = cluster.node_client();
+    let client = client_after_catching_up(cluster, &reached(&nodes, &seen.found));
     if let Ok(client) = &client {
         seen.responses = client.query_all(&cluster.contacts(), QUERY_TIMEOUT);
     }
@@ -126,6 +126,13 @@ pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         overview.next = format!("{message}; {hint}");
     }
     Ok(Status { overview, differences, responses: seen.responses })
+}
+
+/// Returns a client for querying the nodes. Fails if the hosts' trust bundles show that the nodes
+/// would refuse it, because their silence would then be mistaken for an outage.
+fn client_after_catching_up(cluster: &Cluster, hosts: &Hosts<'_>) -> Result<NodeClient, Failure> {
+    let catch_up = compare(&cluster.existing_keys()?, hosts, &BTreeMap::new())?;
+    NodeClient::new(&catch_up.keys, &cluster.topology.cluster)
 }
 
 /// Suggests raising the cluster version if all nodes support a higher one. The cluster version

@@ -86,34 +86,43 @@ pub(super) const SERIAL: &str = "serial";
 /// applies decides:
 ///
 /// 1. `DIR/../keys/CLUSTER`, if it exists and is writable.
-/// 2. `DIR/keys/CLUSTER`, in any of these cases:
+/// 2. `DIR/keys/CLUSTER`, if it exists and `DIR/../keys/CLUSTER` cannot be created.
+/// 3. `DIR/../keys/CLUSTER`, if it exists, or may exist in a directory that cannot be read.
+/// 4. `DIR/keys/CLUSTER`, in any of these cases:
 ///    * `DIR` is the home directory.
 ///    * `DIR` is writable, but `DIR/../keys/CLUSTER` cannot be created.
 ///    * `DIR` is directly under `/`, and `/keys` does not exist.
-/// 3. `DIR/../keys/CLUSTER` otherwise.
+/// 5. `DIR/../keys/CLUSTER` otherwise.
 pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
     let parent = inventory.parent().unwrap_or(Path::new(""));
     let folder = if inventory.is_dir() { inventory } else { parent };
     let home = environment::path("HOME");
     let home = home.and_then(|home| fs::canonicalize(home).ok());
-    directory_for(folder, home.as_deref(), cluster)
+    let is_writable = |path: &Path| access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok();
+    directory_for(folder, home.as_deref(), cluster, is_writable)
 }
 
-fn directory_for(folder: &Path, home: Option<&Path>, cluster: &str) -> PathBuf {
+fn directory_for(
+    folder: &Path,
+    home: Option<&Path>,
+    cluster: &str,
+    is_writable: impl Fn(&Path) -> bool,
+) -> PathBuf {
     let above = folder.join("..").join("keys");
     let usual = above.join(cluster);
-    let is_writable = |path: &Path| access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok();
     if is_writable(&usual) {
         return usual;
     }
+    let inside = folder.join("keys").join(cluster);
     let is_at_root = folder.parent().is_some_and(|parent| parent.parent().is_none());
     let is_own = home != Some(folder) && (!is_at_root || above.exists());
     let parent = if above.exists() { above } else { folder.join("..") };
-    if is_own && (is_writable(&parent) || !is_writable(folder)) {
-        usual
-    } else {
-        folder.join("keys").join(cluster)
+    let can_create = is_own && is_writable(&parent);
+    if inside.exists() && !can_create {
+        return inside;
     }
+    let may_exist = usual.try_exists().unwrap_or(is_own);
+    if may_exist || can_create || (is_own && !is_writable(folder)) { usual } else { inside }
 }
 
 /// A file for a node's keys directory.
@@ -351,14 +360,29 @@ pub(super) mod tests {
         let (home, inventory) = (root.path().join("home"), root.path().join("inventory"));
         fs::create_dir_all(&home).unwrap();
         fs::create_dir_all(&inventory).unwrap();
-        let location = |folder: &Path| directory_for(folder, Some(&home), "c");
+        let location = |folder: &Path| directory_for(folder, Some(&home), "c", Path::exists);
         assert_eq!(location(&inventory), inventory.join("../keys/c"));
         assert_eq!(location(&home), home.join("keys/c"));
         if !Path::new("/keys").exists() {
-            assert_eq!(directory_for(Path::new("/tmp"), None, "c"), Path::new("/tmp/keys/c"));
+            let found = directory_for(Path::new("/tmp"), None, "c", Path::exists);
+            assert_eq!(found, Path::new("/tmp/keys/c"));
         }
         // An existing `../keys/c` is used even if the inventory is in the home directory.
         fs::create_dir_all(root.path().join("keys/c")).unwrap();
         assert_eq!(location(&home), home.join("../keys/c"));
+    }
+
+    #[test]
+    fn existing_keys_are_found_although_they_are_read_only() {
+        for place in ["../keys/c", "keys/c"] {
+            for is_inventory_writable in [false, true] {
+                let root = tempfile::tempdir().unwrap();
+                let folder = root.path().join("inventory");
+                fs::create_dir(&folder).unwrap();
+                fs::create_dir_all(folder.join(place)).unwrap();
+                let is_writable = |path: &Path| is_inventory_writable && path == folder;
+                assert_eq!(directory_for(&folder, None, "c", is_writable), folder.join(place));
+            }
+        }
     }
 }

@@ -25,6 +25,7 @@ controller:
   renewalSchedule: 17 3 * * *
   # Each application gets a certificate for its sidecar, in a Secret (default: NAME-paxos):
   #   shop: {rights: 'write:/shop/', secret: paxos-client}
+  # Removing an application or reducing its rights revokes its earlier certificates.
   applications: {}
   # SSH CAs whose users may log in; see paxos_user_cas in docs/run/keys.md:
   #   company: {key: ssh-ed25519 AAAA…, principals: {sre: admin, dev: read}}

@@ -6,7 +6,9 @@
 //! [`deploy`] executes plans. [`nodes`] locks hosts, and stops and restarts nodes. [`rotation`]
 //! delivers keys, and [`recover`] recovers from quorum loss. [`kubernetes`] writes manifests and
 //! Secrets, and [`left_to_kubernetes`] rejects the commands that do not apply to pods.
+//! `credentials_folder` writes the files with which a client logs in.
 
+pub(crate) mod credentials_folder;
 pub mod deploy;
 pub mod kubernetes;
 pub(crate) mod left_to_kubernetes;

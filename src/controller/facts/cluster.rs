@@ -13,7 +13,7 @@ use crate::keys::issuer::Issuer;
 use crate::keys::newer::bundles_in;
 use crate::keys::signers::AskPassphrase;
 use crate::keys::{ClusterKeys, SshTarget};
-use crate::transport::pki::certify::PublicKey;
+use crate::transport::pki::identity::ListedKey;
 use crate::wire::error::{Code, Failure};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -38,9 +38,8 @@ pub(crate) struct Cluster {
     pub host: Arc<dyn Host>,
     /// Prompts for the passphrase of a CA's private key.
     pub prompt: AskPassphrase,
-    /// The public keys listed in `paxos_people`. Revoking a user by name does not revoke these
-    /// keys.
-    pub plain_keys: Vec<PublicKey>,
+    /// The public keys listed in `paxos_people`.
+    pub plain_keys: Vec<ListedKey>,
     /// Whether to take a node out of service even if that makes the cluster unavailable
     /// (`--force`).
     pub force: bool,

@@ -18,7 +18,6 @@ use crate::host::sidecar::paths::{
 use crate::host::wait::in_parallel;
 use crate::keys::files::read_certificate;
 use crate::keys::issued::Target;
-use crate::keys::signers::{Signers, nobody};
 use crate::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
@@ -145,16 +144,27 @@ impl Sidecar {
         Ok(())
     }
 
+    /// Like [`Sidecar::certify`], and also signs the revocation of the earlier certificates.
+    pub(crate) fn narrow(
+        &self,
+        issuer: &mut Issuer,
+        key: &str,
+        rights: Rights,
+    ) -> Result<(), Failure> {
+        issuer.issue_narrower(&self.grant(rights), LIFETIME, Some(key), None)?;
+        Ok(())
+    }
+
     /// Returns the permissions of the certificate in `files`, if there is one.
     pub(crate) fn rights_in(&self, files: &Files) -> Option<Rights> {
         Some(PersonGrant::of(&certificate_in(files)?, &self.paths.cluster)?.rights)
     }
 
     /// Returns the files that depend on the cluster's keys: `known_hosts` and the sidecar's
-    /// certificate.
+    /// certificate, unless that is revoked.
     pub(crate) fn key_files(&self, keys: &ClusterKeys) -> Result<Files, Failure> {
         let mut files = Files::from([(KNOWN_HOSTS.to_owned(), keys.known_hosts()?)]);
-        let certificate = self.certificate(keys)?;
+        let certificate = self.certificate(keys)?.filter(|it| !is_revoked(keys, it));
         files.extend(certificate.map(|one| (CERTIFICATE.into(), certify::certificate_line(&one))));
         Ok(files)
     }
@@ -279,47 +289,8 @@ pub(crate) struct SidecarFacts {
     pub needs_revocation: bool,
     /// Whether all the files from [`Sidecar::files`] are up to date on the host.
     pub has_files: bool,
-    /// The key IDs of the sidecar's valid certificates that grant more permissions than the
-    /// inventory does.
-    pub wider_certificates: BTreeSet<String>,
-    /// Whether there are `wider_certificates`, and they can be revoked without prompting for the
-    /// passphrase of the cluster's root key.
-    pub can_revoke_wider: bool,
-}
-
-/// Returns the key IDs of a sidecar's valid certificates that allow more than `rights`. `installed`
-/// holds the files on its host.
-fn wider_certificates(
-    keys: &ClusterKeys,
-    sidecar: &Sidecar,
-    rights: &Rights,
-    installed: &Files,
-) -> Result<BTreeSet<String>, Failure> {
-    let (wanted, now) = (sidecar.grant(rights.clone()), SystemTime::now());
-    let recorded = keys.wider_certificates(&wanted, now)?.into_iter().map(|issued| issued.key_id);
-    // Also check the certificate on the host. It is missing from the local records if it was issued
-    // from another copy of the keys directory.
-    //
-    // Its key ID must contain this sidecar's name, because the returned certificates get revoked.
-    // Otherwise a malicious host could present another user's certificate to get it revoked.
-    let on_host = certificate_in(installed);
-    let cluster = &keys.trust_bundle().cluster;
-    let in_use = on_host.into_iter().chain(sidecar.certificate(keys)?).filter(|one| {
-        one.key_id() == format!("{}@{cluster}/{}", wanted.name, one.serial())
-            && is_valid_for(one, now, Duration::ZERO)
-            && !is_revoked(keys, one)
-            && PersonGrant::of(one, cluster).is_some_and(|had| !rights.covers(&had.rights))
-    });
-    Ok(recorded.chain(in_use.map(|one| one.key_id().to_owned())).collect())
-}
-
-/// Returns whether a trust bundle can be signed without asking for a passphrase.
-fn has_root_key(cluster: &Cluster, keys: &ClusterKeys) -> bool {
-    let signers = Signers::of(&cluster.keys_dir, nobody);
-    keys.trust_bundle()
-        .roots(keys.root())
-        .iter()
-        .all(|root| signers.find(CaRole::Root, root).is_ok())
+    /// Whether the sidecar has a certificate with more permissions than the inventory grants.
+    pub is_narrowed: bool,
 }
 
 /// Inspects the hosts of all sidecars, or only of the sidecars listed in `only`.
@@ -362,13 +333,15 @@ pub(crate) fn inspect(
             .as_ref()
             .filter(|_| leaves)
             .map(|it| it.would_change_bundle(&name, SystemTime::now()));
-        let wider = match keys.as_ref().zip(specs.get(sidecar.name())) {
-            Some((keys, spec)) => wider_certificates(keys, &sidecar, &spec.rights, &there.files)?,
-            None => BTreeSet::new(),
-        };
+        let mut is_narrowed = false;
+        if let Some((keys, spec)) = keys.as_ref().zip(specs.get(sidecar.name())) {
+            let on_host = certificate_in(&there.files);
+            let grant = sidecar.grant(spec.rights.clone());
+            is_narrowed =
+                keys.narrowed_by(&grant, on_host.as_slice(), SystemTime::now())?.is_some();
+        }
         Ok(SidecarFacts {
-            can_revoke_wider: !wider.is_empty() && keys.iter().any(|it| has_root_key(cluster, it)),
-            wider_certificates: wider,
+            is_narrowed,
             record: sidecar.record_path(cluster),
             newest_certificate: certificate.clone(),
             program: (file, program),

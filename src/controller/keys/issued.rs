@@ -139,6 +139,11 @@ pub(crate) struct RevocationCause<'a> {
     pub(crate) request: Option<&'a str>,
 }
 
+/// Returns a new value for [`RevocationCause::request`].
+pub(crate) fn new_request() -> String {
+    format!("request-{:x}", rand::random::<u64>())
+}
+
 impl<'a> From<&'a str> for RevocationCause<'a> {
     fn from(reason: &'a str) -> Self {
         RevocationCause { reason, request: None }
@@ -188,7 +193,8 @@ impl ClusterKeys {
         Ok(all)
     }
 
-    fn grant_of(&self, certificate: &Certificate) -> Option<PersonGrant> {
+    /// Returns the name and permissions in a person's certificate, without verifying it.
+    pub(crate) fn grant_of(&self, certificate: &Certificate) -> Option<PersonGrant> {
         PersonGrant::of(certificate, &self.bundle.cluster)
     }
 
@@ -198,35 +204,17 @@ impl ClusterKeys {
         Ok(theirs)
     }
 
-    /// Returns the usable certificates of `grant.name` that allow more than `grant` does.
-    /// Certificates with unknown permissions are included too, but only if at least one certificate
-    /// is known to allow more.
-    pub(crate) fn wider_certificates(
-        &self,
-        grant: &PersonGrant,
-        now: SystemTime,
-    ) -> Result<Vec<Issued>, KeysError> {
-        let certificates = self.certificates()?;
-        let mut wider = self.issued_to(&grant.name)?;
-        wider.retain(|issued| {
-            let older = certificates.get(&issued.key_id).and_then(|one| self.grant_of(one));
-            // A connection outlives its certificate, so a recently expired one counts too.
-            let earlier = now.checked_sub(EXPIRY_MARGIN).unwrap_or(now);
-            matches!(
-                issued.state(earlier),
-                IssuedState::Valid | IssuedState::NotValidYet | IssuedState::CaUnknown
-            ) && older.is_none_or(|older| !grant.covers(&older))
-        });
-        if wider.iter().all(|issued| issued.permissions.is_none()) {
-            wider.clear();
-        }
-        Ok(wider)
-    }
-
     /// Returns the lines of [`REVOKED`] that have the type `T`.
     fn records<T: DeserializeOwned>(&self) -> Result<Vec<T>, KeysError> {
         let text = read_optional(&self.directory.join(REVOKED))?.unwrap_or_default();
         Ok(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
+    }
+
+    /// Returns the reason for which this copy of the keys directory has signed a revocation.
+    pub(super) fn reason_of(&self, revocation: &Revocation) -> Result<Option<String>, KeysError> {
+        let line = revocation.to_string();
+        let records: Vec<RevocationRecord> = self.records()?;
+        Ok(records.into_iter().rfind(|record| record.what == line).map(|record| record.reason))
     }
 
     /// Maps each epoch in which this copy of the keys directory has signed a revocation to one of
@@ -420,14 +408,16 @@ impl Issuer {
         reason: &str,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
-        self.revoke_for(target, reason.into(), now)
+        self.revoke_for(target, BTreeSet::new(), reason.into(), now)
     }
 
-    /// Like [`Issuer::revoke`]. If an interrupted command has already signed its revocation,
-    /// resuming the command does not revoke certificates that were issued in the meantime.
+    /// Like [`Issuer::revoke`], and also revokes the keys with the fingerprints `prints`. If an
+    /// interrupted command has already signed its revocation, resuming the command does not revoke
+    /// certificates that were issued in the meantime.
     pub(crate) fn revoke_for(
         &mut self,
         target: &Target,
+        mut prints: BTreeSet<String>,
         cause: RevocationCause<'_>,
         now: SystemTime,
     ) -> Result<Revoked, KeysError> {
@@ -443,12 +433,14 @@ impl Issuer {
         }
         // Also revoke the key that this directory has generated for the person. Otherwise the next
         // certificate would be for the same key, which may have leaked. A key that the inventory
-        // lists as a plain key is exempt.
+        // lists as a plain key is exempt, because another name may use it.
         let generated = self.keys.person_in(target)?.and_then(|name| self.keys.generated_key(name));
         let is_plain =
-            |key: &PublicKey| self.plain_keys.iter().any(|it| it.key_data() == key.key_data());
+            |key: &PublicKey| self.plain_keys.iter().any(|it| it.key.key_data() == key.key_data());
         let generated = generated.filter(|key| !is_plain(key));
-        wanted.extend(generated.map(|key| Revocation::Fingerprint(certify::print(&key))));
+        prints.extend(generated.map(|key| certify::print(&key)));
+        prints.retain(|print| self.keys.role_of(print).is_none());
+        wanted.extend(prints.into_iter().map(Revocation::Fingerprint));
         let known = &self.keys.bundle.revocations;
         let new: Vec<_> = wanted.iter().filter(|line| !known.contains(line)).cloned().collect();
         let changed = !new.is_empty();
@@ -456,26 +448,32 @@ impl Issuer {
         let signed = changed.then(sign).transpose()?;
         let epoch = self.keys.bundle.epoch + u64::from(changed);
         let revoked = Revoked { revocations: wanted, changed, epoch };
-        // Write the records before saving the bundle, so that a crash cannot lose them.
-        for line in &new {
-            let at = humantime::format_rfc3339_seconds(now).to_string();
-            self.record(&RevocationRecord {
-                at,
-                epoch,
-                what: line.to_string(),
-                reason: cause.reason.into(),
-            })?;
-        }
-        if let Some(request) = cause.request {
-            self.record(&RevokeRequestRecord {
-                request: request.to_owned(),
-                lines: revoked.lines(),
-            })?;
-        }
+        self.record_revocations(&revoked, &new, cause, now)?;
         if let Some(signed) = signed {
             self.adopt(&signed)?;
         }
         Ok(revoked)
+    }
+
+    /// Records the command that asked for `revoked`, and the reason for its `new` entries. Call
+    /// this before saving the bundle, so that a crash cannot lose the records.
+    pub(super) fn record_revocations(
+        &self,
+        revoked: &Revoked,
+        new: &[Revocation],
+        cause: RevocationCause<'_>,
+        now: SystemTime,
+    ) -> Result<(), KeysError> {
+        for line in new {
+            self.record(&RevocationRecord {
+                at: humantime::format_rfc3339_seconds(now).to_string(),
+                epoch: revoked.epoch,
+                what: line.to_string(),
+                reason: cause.reason.into(),
+            })?;
+        }
+        let Some(request) = cause.request else { return Ok(()) };
+        self.record(&RevokeRequestRecord { request: request.to_owned(), lines: revoked.lines() })
     }
 
     /// Appends a line to [`REVOKED`].

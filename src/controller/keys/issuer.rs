@@ -23,7 +23,7 @@ use crate::transport::pki::ca_key::CaKey;
 use crate::transport::pki::certify::{
     self, Algorithm, Certificate, IssueError, PrivateKey, PublicKey,
 };
-use crate::transport::pki::identity;
+use crate::transport::pki::identity::{self, ListedKey};
 use crate::transport::pki::trust_bundle::Bundle;
 use rand::RngExt;
 use std::ops::Range;
@@ -52,7 +52,7 @@ pub struct Issuer {
     pub(crate) keys: ClusterKeys,
     pub(crate) signers: Signers,
     /// The keys that log in without a certificate.
-    pub(crate) plain_keys: Vec<PublicKey>,
+    pub(crate) plain_keys: Vec<ListedKey>,
     _lock: FileLock,
 }
 

@@ -32,6 +32,7 @@
 //! and `archive` keeps replaced certificates. `newer` brings the directory up to date with the
 //! hosts, using `merge`. `inherited` keeps revocations across a restore. `supplied` recognises the
 //! operator's own keys. `files`, `lock`, `ignored` and `error` are helpers.
+//! `narrowing` revokes the earlier certificates of a name whose permissions are reduced.
 //!
 //! [`rotation`](crate::apply::rotation) changes the keys of a running cluster.
 
@@ -45,6 +46,7 @@ pub mod issued;
 pub mod issuer;
 mod lock;
 pub(crate) mod merge;
+pub(crate) mod narrowing;
 pub mod newer;
 pub(super) mod nodes;
 mod openssh;

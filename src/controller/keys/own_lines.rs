@@ -42,12 +42,17 @@ pub(crate) fn note(path: &Path, generated: &str) -> Option<String> {
     })
 }
 
+/// Returns the text `before` with its generated part replaced, and whether that part was edited.
+pub(crate) fn updated(before: Option<&str>, generated: &str) -> (String, bool) {
+    let (own, is_edited) = before.map_or((INVITATION, false), |it| split(it, generated));
+    (format!("{own}{}", with_marker(generated)), is_edited)
+}
+
 /// Replaces the generated part of the file at `path`. If that part was edited, first saves a copy
 /// of the file.
 pub(super) fn write(path: &Path, generated: &str) -> Result<(), KeysError> {
     let before = read_optional(path)?;
-    let (own, is_edited) = before.as_ref().map_or((INVITATION, false), |it| split(it, generated));
-    let text = format!("{own}{}", with_marker(generated));
+    let (text, is_edited) = updated(before.as_deref(), generated);
     if let Some(before) = before.as_ref().filter(|_| is_edited) {
         write_text(Path::new(&format!("{}{COPY_SUFFIX}", path.display())), before)?;
     }

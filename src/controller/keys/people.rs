@@ -1,14 +1,15 @@
 //! The directory `people/`: the keys and certificates of people and applications.
 
-use super::files::{exists, list, parse_public, read_certificate, write_text};
+use super::files::{exists, list, parse_public, read_certificate, read_optional, write_text};
 use super::issuer::{Issuer, ensure_private, new_serial};
 use super::{ClusterKeys, DAY, KeysError, OPERATOR, has_left, is_valid_for, time_with_left};
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::{
     self, BACKDATE, Certificate, IssueError, PersonGrant, PrivateKey, PublicKey, Validity,
 };
-use crate::transport::pki::identity;
+use crate::transport::pki::identity::{self, ListedKey};
 use crate::transport::pki::rights::Rights;
+use crate::transport::pki::trust_bundle::Bundle;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -103,22 +104,57 @@ impl ClusterKeys {
     }
 
     /// Returns the public half of the key that this directory has generated for a person.
-    pub(super) fn generated_key(&self, name: &str) -> Option<PublicKey> {
+    pub(crate) fn generated_key(&self, name: &str) -> Option<PublicKey> {
         let key = certify::load_key_file(&self.person_path(name, "")).ok()?;
         Some(key.public_key().clone())
+    }
+
+    /// Returns whether this directory has the private half of a person's `key`.
+    pub(crate) fn has_private_key(&self, name: &str, key: &PublicKey) -> bool {
+        self.generated_key(name).is_some_and(|own| own.key_data() == key.key_data())
+    }
+
+    /// Returns the file with the private half of a person's `key`, if this directory has it.
+    pub(crate) fn private_key_text(
+        &self,
+        name: &str,
+        key: &PublicKey,
+    ) -> Result<Option<String>, KeysError> {
+        let path = self.person_path(name, "");
+        if !exists(&path)? {
+            return Ok(None);
+        }
+        let own = certify::load_key_file(&path)?;
+        if own.public_key().key_data() == key.key_data() { read_optional(&path) } else { Ok(None) }
+    }
+
+    /// Returns a person's newest certificate, for renewing it or handing it out. Fails if it is
+    /// missing, revoked or from an untrusted CA.
+    pub(crate) fn deliverable_certificate(&self, name: &str) -> Result<Certificate, KeysError> {
+        // Validate the name before using it in a path.
+        let newest = if identity::is_person_name(name) {
+            read_certificate(&self.person_path(name, CERTIFICATE))?
+        } else {
+            None
+        };
+        let newest = newest.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
+        if !self.is_trusted(CaRole::Operator, &newest) {
+            return Err(KeysError::Rejected(name.to_owned()));
+        }
+        Ok(newest)
     }
 
     /// Returns whether a person's next certificate needs a new key pair, because the key that this
     /// directory generated is revoked. A revocation of the person's name counts too, because it may
     /// come from another copy of the keys directory, which did not know this key. That rule does
     /// not apply to a key in `plain_keys`, which logs in without a certificate.
-    pub(crate) fn must_replace_key(&self, name: &str, plain_keys: &[PublicKey]) -> bool {
+    pub(crate) fn must_replace_key(&self, name: &str, plain_keys: &[ListedKey]) -> bool {
         let Some(key) = self.generated_key(name) else { return false };
         let certificate = read_certificate(&self.person_path(name, CERTIFICATE)).ok().flatten();
         let is_name_revoked = certificate.is_some_and(|it| {
             it.public_key() == key.key_data() && self.bundle.revokes_holder(&it).is_some()
         });
-        let is_plain = plain_keys.iter().any(|it| it.key_data() == key.key_data());
+        let is_plain = plain_keys.iter().any(|it| it.key.key_data() == key.key_data());
         self.revokes(&key) || (is_name_revoked && !is_plain)
     }
 
@@ -170,6 +206,18 @@ impl Issuer {
         public_line: Option<&str>,
         now: SystemTime,
     ) -> Result<IssuedPerson, KeysError> {
+        self.issue_after(&self.keys.bundle, grant, lifetime, public_line, now)
+    }
+
+    /// Like [`Issuer::issue`]. The revocations of names in `bundle` do not cover the certificate.
+    pub(super) fn issue_after(
+        &self,
+        bundle: &Bundle,
+        grant: &PersonGrant,
+        lifetime: Duration,
+        public_line: Option<&str>,
+        now: SystemTime,
+    ) -> Result<IssuedPerson, KeysError> {
         if lifetime < Duration::from_secs(1) || lifetime > LIFETIME_MAX {
             return Err(KeysError::Lifetime(lifetime));
         }
@@ -190,7 +238,8 @@ impl Issuer {
             }
         };
         self.must_not_be_revoked(name, &subject, "certify another key")?;
-        let signed = self.sign_person(grant, &subject, Validity::starting(now, lifetime))?;
+        let signed =
+            self.sign_person(bundle, grant, &subject, Validity::starting(now, lifetime))?;
         let certificate = self.keys.person_path(name, CERTIFICATE);
         let (serial, key_id) = (signed.serial(), signed.key_id().to_owned());
         Ok(IssuedPerson { serial, key_id, key, certificate, valid_before: now + lifetime })
@@ -199,13 +248,14 @@ impl Issuer {
     /// Signs a person's certificate, and saves it with the public key in `people/`.
     fn sign_person(
         &self,
+        bundle: &Bundle,
         grant: &PersonGrant,
         subject: &PublicKey,
         validity: Validity,
     ) -> Result<Certificate, KeysError> {
         let (name, cluster) = (&grant.name, &self.keys.bundle.cluster);
         let (signer, serial) = (self.ca(CaRole::Operator)?, new_serial());
-        let stamps = self.keys.bundle.revocation_stamps(name);
+        let stamps = bundle.revocation_stamps(name);
         let signed = certify::person_certificate_after(
             stamps, &signer, subject, grant, cluster, serial, validity,
         )?;
@@ -232,16 +282,7 @@ impl Issuer {
         name: &str,
         now: SystemTime,
     ) -> Result<bool, KeysError> {
-        // Validate the name before using it in a path.
-        let old = if identity::is_person_name(name) {
-            read_certificate(&self.keys.person_path(name, CERTIFICATE))?
-        } else {
-            None
-        };
-        let old = old.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
-        if !self.keys.is_trusted(CaRole::Operator, &old) {
-            return Err(KeysError::Rejected(name.to_owned()));
-        }
+        let old = self.keys.deliverable_certificate(name)?;
         if is_valid_for(&old, now, left_when_due(name, &old)) {
             return Ok(false);
         }
@@ -291,7 +332,7 @@ impl Issuer {
             let grant = PersonGrant::of(old, &self.keys.bundle.cluster);
             let Some(grant) = grant.filter(|grant| grant.name == *name) else { continue };
             let subject = PublicKey::from(old.public_key().clone());
-            self.sign_person(&grant, &subject, validity(old))?;
+            self.sign_person(&self.keys.bundle, &grant, &subject, validity(old))?;
             names.push(name.clone());
         }
         Ok(names)

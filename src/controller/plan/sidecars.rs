@@ -115,7 +115,8 @@ fn deploy(
     // sidecar keeps its old settings, so clients that the new settings exclude would get those
     // permissions too. Removing permissions is always allowed.
     let may_change = fault.is_none() || one.rights.iter().all(|old| old.covers(&spec.rights));
-    let certifies = may_change && (!one.is_certified || one.rights.as_ref() != Some(&spec.rights));
+    let differs = one.is_narrowed || one.rights.as_ref() != Some(&spec.rights);
+    let certifies = may_change && (!one.is_certified || differs);
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
     let installs = certifies || !one.has_files || refuses_keys;
     // The plan shows each change of access at the step that makes it: `at_install` when the
@@ -143,7 +144,7 @@ fn deploy(
     add(certifies, SidecarAction::Certify(rights.clone()), permission_changes(one, Some(rights)));
     add(installs, SidecarAction::Install { reload: !starts }, at_install);
     add(starts, SidecarAction::Start { setup, runs: found.pid.is_some() }, at_start);
-    revoke_wider(one, may_change && (starts || found.pid.is_some()), facts, plan);
+    add(certifies && one.is_narrowed, SidecarAction::RevokeOld, vec![]);
 
     let trouble = found.report.map_or(Some("it does not respond".to_owned()), |it| it.trouble);
     if let Some(why) = trouble.filter(|_| !starts && !installs) {
@@ -159,32 +160,6 @@ fn changed_trust_files(found: &SidecarState) -> impl Iterator<Item = Change> {
         let after = Some(format!("a new copy of {}", copy.source.display()));
         Change { who: copy.name.clone(), before: None, after }
     })
-}
-
-/// Plans the revocation of the sidecar's old certificates that grant more permissions than the
-/// inventory does. If they cannot be revoked now, adds a warning instead.
-///
-/// `switches` is true if, after this deployment, the sidecar runs with a certificate that matches
-/// the inventory.
-fn revoke_wider(one: &SidecarFacts, switches: bool, facts: &Facts, plan: &mut Plan) {
-    let name = one.sidecar.name();
-    for id in &one.wider_certificates {
-        let why = if !switches {
-            "this deployment cannot switch the sidecar to a new one"
-        } else if facts.nodes.values().all(|node| node.unreachable.is_some()) {
-            "no node's host is reachable"
-        } else if one.can_revoke_wider {
-            plan.steps.push(step(one, SidecarAction::RevokeOld(id.clone()), vec![]));
-            continue;
-        } else {
-            "the root key is absent or needs a passphrase"
-        };
-        plan.notes.push(ctl_hint!(
-            "sidecar {name}: warning: its old certificate has wider permissions and stays valid, \
-             because {why}. Once the sidecar uses its new certificate, run: {}",
-            "keys revoke {id}"
-        ));
-    }
 }
 
 /// Returns a note that tells the operator whether changing the sidecar's Unix group replaces its

@@ -175,9 +175,9 @@ pub(crate) enum SidecarAction {
     SetUsers(String),
     Remove,
     Revoke,
-    /// Revokes an old certificate once the sidecar has switched to its newest certificate. The
-    /// string is the old certificate's key ID.
-    RevokeOld(String),
+    /// Delivers the revocation of the earlier certificates, which `Certify` has signed together
+    /// with a certificate that has fewer permissions.
+    RevokeOld,
 }
 
 impl Action {
@@ -337,9 +337,9 @@ impl fmt::Display for Step {
                     SidecarAction::SetUsers(_) => "set the rights of the users that it has",
                     SidecarAction::Remove => "stop it and delete its files",
                     SidecarAction::Revoke => "revoke its certificates",
-                    SidecarAction::RevokeOld(id) => &format!(
-                        "revoke its old certificate {id}, once it has logged in with the new one"
-                    ),
+                    SidecarAction::RevokeOld => {
+                        "revoke its old certificates, once it has logged in with the new one"
+                    }
                 };
                 write!(f, "sidecar {nodes}: {what}")
             }

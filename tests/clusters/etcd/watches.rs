@@ -5,11 +5,13 @@ use super::{
     GrpcStream, PROGRESS_ID, Server, all_changes, all_keys, block_on, changes_of, create_request,
     one_node, progress_request, put, range, with_timeout,
 };
+use crate::keys::fixtures::issue_without_revoking;
 use crate::permit;
 use paxos_ssh_server::etcd::frames::Format;
 use paxos_ssh_server::etcd::messages::{RangeRequest, WatchCreate, WatchResponse};
 use paxos_ssh_server::etcd::methods::Method;
 use paxos_ssh_server::etcd::status::{Status, UNAVAILABLE};
+use std::time::Duration;
 use support::{Cluster, poll_until};
 use tokio::task::block_in_place;
 use tokio_util::sync::CancellationToken;
@@ -208,7 +210,7 @@ fn a_watch_that_loses_its_permission_ends_with_the_permission_error() {
             assert!(!stream.next::<WatchResponse>().await.canceled);
             affected.push((stream, status));
         }
-        cluster.keys(&["issue", "app", "--role", "write:own/"]).expect(0);
+        issue_without_revoking(&cluster, "app", "write:own/", Duration::from_secs(3600));
         for (mut stream, status) in affected {
             assert_eq!(with_timeout(stream.responses.next::<WatchResponse>()).await, Err(status));
         }

@@ -2,13 +2,17 @@
 //! `paxos-ctl` with another keys directory, and show whether nodes or clients were disturbed.
 
 use crate::exit;
+use paxos_ssh_controller::keys::Issuer;
+use paxos_ssh_controller::keys::signers::nobody;
+use paxos_ssh_protocol::transport::pki::certify::PersonGrant;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use support::{ChildGuard, Cluster, CommandOutput, paxos_ctl, poll_until, run};
+use std::time::{Duration, SystemTime};
+use support::{CLUSTER, ChildGuard, Cluster, CommandOutput, paxos_ctl, poll_until, run};
 
 /// Returns the PID of each node. If the PIDs stay the same, no node was restarted.
 pub fn pids(cluster: &Cluster) -> Vec<Option<u32>> {
@@ -138,4 +142,19 @@ pub fn while_writing(cluster: &Cluster, work: impl FnOnce()) -> usize {
         work();
     });
     writes.into_inner()
+}
+
+/// Issues a certificate as release 0.6.0 does, which leaves the name's wider certificates valid.
+/// The name must already have a key.
+pub fn issue_without_revoking(cluster: &Cluster, name: &str, role: &str, lifetime: Duration) {
+    let keys = cluster.path("keys");
+    let key = fs::read_to_string(keys.join(format!("people/{name}.pub"))).unwrap();
+    let grant = PersonGrant {
+        name: name.to_owned(),
+        rights: role.parse().unwrap(),
+        source_addresses: None,
+        force_command: None,
+    };
+    let issuer = Issuer::open_or_init(&keys, CLUSTER, nobody).unwrap();
+    issuer.issue(&grant, lifetime, Some(&key), SystemTime::now()).unwrap();
 }

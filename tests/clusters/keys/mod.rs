@@ -15,6 +15,7 @@ mod key_rotation;
 mod keys_directory;
 mod many_revocations;
 mod misleading_names;
+mod names;
 mod renewals;
 mod resume;
 mod revocation;

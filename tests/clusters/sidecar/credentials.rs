@@ -5,6 +5,7 @@ use super::http_client::exchange;
 use super::secret::mount_newest_certificate;
 use super::writers::{wait_for_writes, write_during};
 use crate::coordination::one_node;
+use crate::keys::fixtures::issue_without_revoking;
 use crate::permit;
 use rustix::process::Signal;
 use std::fs;
@@ -12,6 +13,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
 use std::process::Stdio;
+use std::time::Duration;
 use support::{ChildGuard, free_port, poll_until};
 
 #[test]
@@ -22,7 +24,7 @@ fn open_connections_survive_a_renewal_and_lose_permissions_that_are_removed() {
     let replace_certificate = |permissions: &str| {
         let reloads = || sidecar.metric("paxos_sidecar_keys_reloads_total");
         let before = reloads();
-        cluster.keys(&["issue", "app", "--role", permissions]).expect(0);
+        issue_without_revoking(&cluster, "app", permissions, Duration::from_secs(3600));
         mount_newest_certificate(&cluster);
         poll_until("the new certificate is in use", || (reloads() != before).then_some(()));
     };

@@ -21,7 +21,7 @@ fn the_examples_work_with_the_documented_permission() {
     let cluster = one_node();
     let sidecar = Sidecar::start(&cluster, &[]);
     let permission = PAGE.split_once("--role ").unwrap().1.split(' ').next().unwrap();
-    cluster.keys(&["issue", "app", "--role", permission]).expect(0);
+    cluster.keys(&["issue", "app", "--role", permission, "--yes"]).expect(0);
     mount_newest_certificate(&cluster);
     sidecar.wait_for_first_reload();
     // Run the page's first console session, which uploads this file, and compare the output.

@@ -11,13 +11,14 @@
 //! * `upgrade` changes the binary, `replaced` saves the old binary, and `raise` raises the cluster
 //!   version.
 //! * [`restore`] creates a cluster from a backup, and `revisions` picks its first revision.
-//! * `sidecars` deploys the sidecars, and `reconcile` supports the Helm chart's Job.
+//! * `sidecars` deploys the sidecars, and `reconcile` and `applications` support the Helm chart.
 //! * `sidecar_control` stops and starts sidecars without deploying anything.
 //! * [`destroy`] deletes the cluster, after the safety checks in `destroy_check`.
 //! * `operation` describes a command in the journal, where `paxos-ctl` records each of its runs.
 //! * `resume` finds the remaining work of an interrupted run, and `superseded` decides whether a
 //!   later run has taken over that work.
 
+pub(crate) mod applications;
 pub mod destroy;
 pub(crate) mod destroy_check;
 mod member_requests;

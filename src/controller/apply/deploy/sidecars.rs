@@ -6,7 +6,6 @@
 
 use super::Deployer;
 use crate::apply::rotation::commands::KeyManager;
-use crate::apply::rotation::delivery::DeliveryState;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecar_files::{SidecarFacts, checksum, program};
 use crate::facts::sidecars::Sidecar;
@@ -70,7 +69,11 @@ impl Deployer<'_> {
                     std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
                 }
             }
+            let mut only_revokes = false;
             for (step, (_, action)) in steps.iter().zip(steps.iter().filter_map(Step::of_sidecar)) {
+                if only_revokes && *action != RevokeOld {
+                    continue;
+                }
                 on_step(&step.to_string())?;
                 let checked = self.check_sidecar_step(&sidecar, action, all_steps);
                 match checked.and_then(|()| self.run_sidecar_step(&mut sidecar, action, on_step)) {
@@ -83,21 +86,26 @@ impl Deployer<'_> {
                     // Continue, so that the sidecar's certificates are revoked even if the removal
                     // failed.
                     Remove => {}
+                    Install { .. } => only_revokes = true,
                     _ => break,
                 }
             }
             // An unchanged number of faults means that all of this sidecar's steps succeeded.
             if faults == self.faults.len() && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
-                // Delete the revoked certificate from the keys directory. As long as it is there,
-                // the planner refuses to deploy a new sidecar to this host.
-                let here = self.issuer.keys().config_files(&sidecar.key_name());
-                for path in [here.certificate, format!("{}.pub", here.key.display()).into()] {
-                    let _never_issued = std::fs::remove_file(path);
-                }
-                self.faults.extend(sidecar.forget(self.cluster).err());
+                self.forget(&sidecar);
             }
         }
         Ok(())
+    }
+
+    /// Deletes the record of a removed sidecar, and its revoked certificate. As long as that is in
+    /// the keys directory, the planner refuses to deploy a new sidecar to this host.
+    fn forget(&mut self, sidecar: &Sidecar) {
+        let here = self.issuer.keys().config_files(&sidecar.key_name());
+        for path in [here.certificate, format!("{}.pub", here.key.display()).into()] {
+            let _never_issued = std::fs::remove_file(path);
+        }
+        self.faults.extend(sidecar.forget(self.cluster).err());
     }
 
     /// Saves a record of each sidecar in the keys directory, so that the sidecar can still be found
@@ -118,33 +126,6 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Revokes the certificate with the key ID `id`, after the sidecar has switched to a
-    /// certificate with fewer permissions.
-    ///
-    /// The revocation is not delivered to nodes that were unreachable during planning. Each such
-    /// node causes a warning rather than an error, because the sidecar has stopped using the old
-    /// certificate.
-    fn revoke_old_certificate(
-        &mut self,
-        id: &str,
-        on_step: StepCallback<'_>,
-    ) -> Result<(), Failure> {
-        let unreachable = self.facts.nodes.iter().filter(|(_, node)| node.unreachable.is_some());
-        let left_out: Vec<String> = unreachable.map(|(name, _)| name.clone()).collect();
-        let manager = KeyManager { cluster: self.cluster, left_out: &left_out };
-        let (old, why) = (Target::KeyId(id.to_owned()), "its permissions were narrowed");
-        let (_, delivered) = manager.revoke_by(&mut self.issuer, &old, why, None, on_step)?;
-        for missed in delivered.iter().filter(|one| one.reached == DeliveryState::LeftOut) {
-            let node = &missed.node;
-            on_step(&ctl_hint!(
-                "warning: {node} may accept {id} until it learns of the revocation from the other \
-                 nodes. When its host is reachable again, run: {}",
-                "deploy"
-            ))?;
-        }
-        Ok(())
-    }
-
     fn run_sidecar_step(
         &mut self,
         sidecar: &mut Sidecar,
@@ -161,7 +142,14 @@ impl Deployer<'_> {
                 let found =
                     sidecar.execute(cluster, Some(keys), Task::Prepare { owner: owner.clone() })?;
                 sidecar.save(cluster, keys, |record| record.owner = owner)?;
-                sidecar.certify(&self.issuer, &found.key.unwrap_or_default(), rights.clone())
+                let key = found.key.unwrap_or_default();
+                let mut all = self.facts.sidecars.iter().flatten();
+                if all.any(|one| one.is_narrowed && one.sidecar.name() == sidecar.name()) {
+                    self.issuer.prepare_to_narrow(&sidecar.key_name())?;
+                    sidecar.narrow(&mut self.issuer, &key, rights.clone())
+                } else {
+                    sidecar.certify(&self.issuer, &key, rights.clone())
+                }
             }
             &Install { reload } => {
                 let files = sidecar.files(cluster, keys)?;
@@ -187,9 +175,11 @@ impl Deployer<'_> {
                     .execute(cluster, Some(keys), Task::Install { files, reload, refresh })
                     .map(drop)
             }
-            RevokeOld(id) => {
-                wait_for_login(cluster, sidecar, keys, id)?;
-                self.revoke_old_certificate(id, on_step)
+            RevokeOld => {
+                // A sidecar that does not log in must not keep its old permissions that way.
+                let logged_in = wait_for_login(cluster, sidecar, keys);
+                KeyManager::of(cluster).deliver(keys, on_step)?;
+                logged_in
             }
             Revoke => {
                 let (name, why) = (Target::Person(sidecar.key_name()), "the sidecar was removed");
@@ -200,15 +190,10 @@ impl Deployer<'_> {
     }
 }
 
-/// Waits until the sidecar is connected to a node with its newest certificate. Revoking the
-/// certificate with the key ID `old` any earlier could cut the sidecar off.
-fn wait_for_login(
-    cluster: &Cluster,
-    sidecar: &Sidecar,
-    keys: &ClusterKeys,
-    old: &str,
-) -> Result<(), Failure> {
-    let newest = sidecar.certificate(keys)?.filter(|newest| newest.key_id() != old);
+/// Waits until the sidecar is connected to a node with its newest certificate. Revoking the old
+/// certificates any earlier could cut the sidecar off.
+fn wait_for_login(cluster: &Cluster, sidecar: &Sidecar, keys: &ClusterKeys) -> Result<(), Failure> {
+    let newest = sidecar.certificate(keys)?;
     let logged_in = poll_until(LOGIN_WAIT_MAX, LOGIN_POLL_INTERVAL, || {
         let report = sidecar.execute(cluster, Some(keys), Task::Look(None))?.report;
         Ok::<_, Failure>(
@@ -217,10 +202,8 @@ fn wait_for_login(
     })?;
     logged_in.map(drop).ok_or_else(|| {
         let name = sidecar.name();
-        let message = format!(
-            "sidecar {name}: it has not logged in with its new certificate; {old} stays valid"
-        );
-        let hint = ctl_hint!("deploy again, or revoke the old one now: {}", "keys revoke {old}");
+        let message = format!("sidecar {name}: it has not logged in with its new certificate");
+        let hint = ctl_hint!("its old certificates are revoked; see {}", "status");
         Failure::new(Code::Internal, message, hint)
     })
 }

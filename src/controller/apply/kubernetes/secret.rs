@@ -4,9 +4,9 @@
 use super::apply::apply;
 use super::keys_secret::secret_of;
 use crate::desired::NodeSpec;
-use crate::files::encoding;
 use crate::host::pod::{is_label, is_pod_name};
 use crate::keys::{ClusterKeys, ConfigFiles, SshTarget};
+use crate::transport::pki::certify::certificate_line;
 use crate::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::fmt;
@@ -19,8 +19,9 @@ pub const FOLDER: &str = "/etc/paxos-client";
 /// Builds the Secret `name` with the credentials of `application`.
 ///
 /// # Errors
-/// Fails if the application's certificate or private key is not in the keys directory. Also fails
-/// if `application` contains a character that is not allowed in the file names of a Secret.
+/// Fails if the application's certificate or private key is not in the keys directory, or is
+/// revoked. Also fails if `application` contains a character that is not allowed in the file names
+/// of a Secret.
 pub fn secret_for(
     keys: &ClusterKeys,
     nodes: &[NodeSpec],
@@ -38,21 +39,20 @@ pub fn secret_for(
         let hint = ctl_hint!("issue one: {}", "keys issue {application} --role write --valid 90d");
         return Err(Failure::new(Code::NotFound, message, hint));
     }
-    let (here, there) =
-        (keys.config_files(application), ConfigFiles::in_folder(Path::new(FOLDER), application));
+    let certificate = keys.deliverable_certificate(application)?;
+    let key = keys.private_key_text(application, &certificate.public_key().clone().into())?;
+    let key = key.ok_or_else(|| {
+        let directory = keys.directory().display();
+        let message = format!("{directory} lacks the private key of {application}'s certificate");
+        let hint = ctl_hint!("issue a new one: {}", "keys issue {application} --role ROLE");
+        Failure::new(Code::NotFound, message, hint)
+    })?;
+    let there = ConfigFiles::in_folder(Path::new(FOLDER), application);
     let targets: Vec<SshTarget> = nodes.iter().map(target).collect();
     let mut files = Map::new();
-    for (from, to) in [
-        (&here.known_hosts, &there.known_hosts),
-        (&here.key, &there.key),
-        (&here.certificate, &there.certificate),
-    ] {
-        let text = encoding::read_to_string(from).map_err(|error| {
-            let message = format!("cannot read {}: {error}", from.display());
-            Failure::new(Code::NotFound, message, "put the file back, or issue a new certificate")
-        })?;
-        files.insert(file_name(to), json!(text));
-    }
+    files.insert(file_name(&there.known_hosts), json!(keys.known_hosts()?));
+    files.insert(file_name(&there.key), json!(key));
+    files.insert(file_name(&there.certificate), json!(certificate_line(&certificate)));
     let config = keys.ssh_config(&targets, application, &there)?;
     files.insert(file_name(&there.config), json!(config));
     Ok(json!({

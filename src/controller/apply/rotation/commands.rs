@@ -169,7 +169,9 @@ impl Issuer {
         for (_, action) in plan.steps.iter().filter_map(Step::of_sidecar) {
             match action {
                 SidecarAction::Certify(_) => defer_key_error(self.load_signers(&[Operator]))?,
-                SidecarAction::Revoke => defer_key_error(self.load_signers(&[Root]))?,
+                SidecarAction::Revoke | SidecarAction::RevokeOld => {
+                    defer_key_error(self.load_signers(&[Root]))?;
+                }
                 _ => {}
             }
         }

@@ -14,6 +14,7 @@
 //!   or delivers anything.
 //! * `sidecars` renews the sidecars' credentials. `sidecar_discovery` first finds the sidecars that
 //!   another copy of the keys directory has installed.
+//! * `names` reads what the hosts know about a person's permissions and keys.
 //! * `clock` detects clock skew.
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
 //! * `test_cluster` simulates a cluster for unit tests.
@@ -24,6 +25,7 @@ mod clock;
 pub mod commands;
 pub mod delivery;
 pub(crate) mod install;
+mod names;
 pub(crate) mod operation;
 mod proof;
 mod publish;

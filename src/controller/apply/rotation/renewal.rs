@@ -12,11 +12,12 @@ use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
 use super::sidecar_discovery::discover;
 use super::sidecars;
+use crate::apply::credentials_folder::CredentialsFolder;
 use crate::apply::kubernetes::ApplicationSecret;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
-use crate::keys::{ClusterKeys, KeysError, OPERATOR};
+use crate::keys::{ClusterKeys, Issuer, KeysError, OPERATOR};
 use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
 use crate::wire::error::{Code, Failure};
@@ -33,6 +34,10 @@ pub(crate) struct RenewalRequest {
     /// Kubernetes Secrets to update. Their applications' certificates are renewed first if they are
     /// due.
     pub(crate) secrets: Vec<ApplicationSecret>,
+    /// Folders to update in the same way.
+    pub(crate) folders: Vec<CredentialsFolder>,
+    /// The path that each of the `folders` will have on another machine.
+    pub(crate) files_in: Option<String>,
 }
 
 /// The result of a [`RenewalRequest`].
@@ -60,7 +65,8 @@ impl RenewalRequest {
     /// Returns the names of the people and applications, without duplicates.
     pub(crate) fn people(&self) -> BTreeSet<&str> {
         let applications = self.secrets.iter().map(|secret| secret.application.as_str());
-        self.people.iter().map(String::as_str).chain(applications).collect()
+        let owners = self.folders.iter().map(|folder| folder.name.as_str());
+        self.people.iter().map(String::as_str).chain(applications).chain(owners).collect()
     }
 }
 
@@ -75,6 +81,13 @@ impl Renewal {
         let last = ctl_hint!("then renew again: {}", "keys renew");
         Some(unfinished("not everything was renewed", reasons, last).with_code(code))
     }
+}
+
+/// Returns the error for a person who is skipped because no host was reached.
+fn maybe_revoked(name: &str) -> Missed {
+    let message = format!("no host could be reached to check that {name} is not revoked");
+    let why = Failure::new(Code::Internal, message, "check the connections to the hosts");
+    Missed { name: name.to_owned(), why }
 }
 
 impl ClusterKeys {
@@ -121,34 +134,21 @@ impl KeyManager<'_> {
         let key_of = |node: &NodeSpec| self.certified_key_of(issuer.keys(), node);
         let mut certified = self.certify_nodes(&nodes, key_of, sign)?;
         let mut missed = Vec::from_iter(unmerged.into_iter().chain(certified.take_missed()));
-        let mut people = wanted.people();
-        let unchecked =
-            sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |one, _| {
-                people.contains(one.key_name().as_str())
-            });
-        // The certificates of sidecars (local proxies) are stored like those of people, so `people`
-        // may include sidecars. Skip a sidecar if its current permissions could not be read from
-        // its host. The local copy of its certificate may have outdated permissions, and a renewal
-        // would put them back into effect. If the certificate is due, `sidecars::renew` below tries
-        // again and reports the error.
-        people.retain(|name| !unchecked.names.iter().any(|skipped| skipped == name));
-        for name in people {
-            match issuer.renew_person_if_due(name, now) {
-                Ok(true) => certified.people.push(name.to_owned()),
-                Ok(false) => {}
-                Err(error) => missed.push(Missed { name: name.to_owned(), why: error.into() }),
-            }
+        if report.reached_any_host {
+            certified.people = self.renew_people(&issuer, wanted, &mut missed)?;
+        } else {
+            missed.extend(wanted.people().into_iter().map(maybe_revoked));
         }
         certified.end_with_operator(&issuer, on_step)?;
         let operator = certified.unsigned.take();
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
+        self.hand_out(issuer.keys(), wanted, &mut missed, on_step)?;
         on_step(&match issuer.keys() {
             keys if keys.needs_merge => "deliver the certificates to the nodes".to_owned(),
             keys => Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string(),
         })?;
         let (delivered, unreached) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(unreached);
-        missed.extend(self.put_secrets(issuer.keys(), &wanted.secrets, on_step)?);
         let sidecars = sidecars::renew(self.cluster, &issuer, on_step)?;
         missed.extend(sidecars.missed.into_iter().map(|(name, why)| Missed { name, why }));
 
@@ -164,6 +164,37 @@ impl KeyManager<'_> {
             Some(now)
         };
         Ok(Renewal { renewed, missed, delivered, next_due })
+    }
+
+    /// Renews the requested certificates of people, if they are due, and returns their names.
+    fn renew_people(
+        &self,
+        issuer: &Issuer,
+        wanted: &RenewalRequest,
+        missed: &mut Vec<Missed>,
+    ) -> Result<Vec<String>, Failure> {
+        let mut people = wanted.people();
+        let unchecked =
+            sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |one, _| {
+                people.contains(one.key_name().as_str())
+            });
+        // The certificates of sidecars (local proxies) are stored like those of people, so `people`
+        // may include sidecars. Skip a sidecar if its current permissions could not be read from
+        // its host. The local copy of its certificate may have outdated permissions, and a renewal
+        // would put them back into effect. If the certificate is due, `sidecars::renew` later tries
+        // again and reports the error.
+        people.retain(|name| !unchecked.names.iter().any(|skipped| skipped == name));
+        let people = Vec::from_iter(people);
+        self.catch_up_with_names(issuer, &people)?;
+        let mut renewed = Vec::new();
+        for name in people {
+            match issuer.renew_person_if_due(name, SystemTime::now()) {
+                Ok(true) => renewed.push(name.to_owned()),
+                Ok(false) => {}
+                Err(error) => missed.push(Missed { name: name.to_owned(), why: error.into() }),
+            }
+        }
+        Ok(renewed)
     }
 
     /// Delivers changed credentials to the sidecars. Call this after the nodes have been updated.
@@ -182,25 +213,31 @@ impl KeyManager<'_> {
         Err(unfinished(message, reasons, ctl_hint!("then deliver them: {}", "keys renew")))
     }
 
-    /// Writes the newest certificates to the Kubernetes Secrets. Returns the applications whose
-    /// Secret could not be updated.
-    fn put_secrets(
+    /// Writes the newest credentials to the requested Secrets and folders, except for the names
+    /// whose renewal is `missed`. Adds the failures to `missed`.
+    fn hand_out(
         &self,
         keys: &ClusterKeys,
-        secrets: &[ApplicationSecret],
+        wanted: &RenewalRequest,
+        missed: &mut Vec<Missed>,
         on_step: StepCallback<'_>,
-    ) -> Result<Vec<Missed>, Failure> {
-        let mut missed = Vec::new();
-        for secret in secrets {
-            on_step(&format!(
-                "put the key and certificate of {} into its Secret",
-                secret.application
-            ))?;
+    ) -> Result<(), Failure> {
+        let skipped: BTreeSet<String> = missed.iter().map(|one| one.name.clone()).collect();
+        for secret in wanted.secrets.iter().filter(|it| !skipped.contains(&it.application)) {
+            let name = secret.application.clone();
+            on_step(&format!("put the key and certificate of {name} into its Secret"))?;
             if let Err(why) = secret.put(keys, &self.cluster.topology.nodes) {
-                missed.push(Missed { name: secret.application.clone(), why });
+                missed.push(Missed { name, why });
             }
         }
-        Ok(missed)
+        for folder in wanted.folders.iter().filter(|it| !skipped.contains(&it.name)) {
+            let name = folder.name.clone();
+            on_step(&format!("write the credentials of {name} to {}", folder.path.display()))?;
+            if let Err(why) = folder.write(self.cluster, keys, wanted.files_in.as_deref()) {
+                missed.push(Missed { name, why });
+            }
+        }
+        Ok(())
     }
 
     /// Renews all certificates of one kind, whether or not they are due. `role` selects the kind:

@@ -4,12 +4,14 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::Delivered;
+use super::sidecars;
 use crate::facts::cluster::StepCallback;
 use crate::keys::issued::{RevocationCause, Revoked, Target};
 use crate::keys::people::new_key_note;
 use crate::keys::{Issuer, KeysError, OPERATOR};
 use crate::transport::pki::identity::is_person_name;
 use crate::wire::error::Failure;
+use crate::wire::show::access::SIDECAR_PREFIX;
 use std::time::{Duration, SystemTime};
 
 /// Converts `error` to a `Failure`. If this keys directory has no record of the certificate to
@@ -45,6 +47,25 @@ impl KeyManager<'_> {
         self.revoke_by(&mut self.open_issuer()?, target, cause, Some(take_over), on_step)
     }
 
+    /// Delivers the revocation that [`Issuer::issue_narrower`] has signed for `cause`. A sidecar
+    /// gets its new certificate first. The hosts must be locked.
+    pub(crate) fn deliver_narrowing(
+        &self,
+        issuer: &mut Issuer,
+        name: &str,
+        cause: RevocationCause<'_>,
+        on_step: StepCallback<'_>,
+    ) -> Result<Vec<Delivered>, Failure> {
+        let mut missed = Vec::new();
+        if name.starts_with(SIDECAR_PREFIX) {
+            missed = sidecars::deliver(self.cluster, issuer, self.left_out, on_step)?;
+        }
+        let target = Target::Person(name.to_owned());
+        let (_, delivered) = self.revoke_by(issuer, &target, cause, None, on_step)?;
+        let failure = missed.into_iter().find(|(sidecar, _)| sidecar == name);
+        failure.map_or(Ok(delivered), |(_, why)| Err(why))
+    }
+
     /// Like `revoke`, with an existing `issuer`. Pass `None` for `take_over` if the hosts are
     /// already locked.
     pub(crate) fn revoke_by<'a>(
@@ -63,9 +84,11 @@ impl KeyManager<'_> {
         let earliest = now.min(SystemTime::now());
         // Validate the target before locking the hosts. Otherwise, a command with a mistyped name
         // and `take_over` would take the locks from another `paxos-ctl`, and then fail anyway.
-        let is_person = issuer.keys().person_in(target)?.is_some();
         let cause = cause.into();
         let earlier = issuer.keys().signed_for(cause)?;
+        let (target, prints) = self.with_keys_of_name(issuer.keys(), target)?;
+        let target = &target;
+        let is_person = issuer.keys().person_in(target)?.is_some();
         match issuer.keys().would_change_bundle(target, earliest) {
             // An earlier run has already signed a bundle with this revocation. The bundle only has
             // to be delivered, so the root key is not needed.
@@ -78,7 +101,7 @@ impl KeyManager<'_> {
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
         on_step("sign a bundle of the next epoch")?;
         issuer.merge()?;
-        let revoked = issuer.revoke_for(target, cause, earliest);
+        let revoked = issuer.revoke_for(target, prints, cause, earliest);
         let revoked = revoked.map_err(|error| refusal(error, target))?;
         report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
         let delivered = self.deliver(issuer.keys(), on_step);

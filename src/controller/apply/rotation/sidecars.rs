@@ -192,6 +192,7 @@ fn current_permissions(
     let Some(ours) = grant_of(local) else { return Ok(None) };
     // If the host still has what this keys directory delivered, nobody else has changed it.
     let on_host = certificate_in(installed).filter(|_| !is_as_delivered(sidecar, installed));
+    let on_host = on_host.filter(|it| !is_revoked(keys, it));
     let Some((theirs, on_host)) = on_host.as_ref().and_then(grant_of).zip(on_host) else {
         return Ok(Some(ours.rights));
     };

@@ -290,7 +290,7 @@ fn suggested_commands(
 }
 
 /// Asks for confirmation on the terminal.
-pub(super) fn confirm() -> Result<(), Failure> {
+pub(crate) fn confirm() -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         let message = "cannot ask for confirmation without a terminal; nothing was changed";
         return Err(Failure::usage(

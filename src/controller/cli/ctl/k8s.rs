@@ -1,9 +1,11 @@
 //! `paxos-ctl k8s`: manifests for a cluster whose hosts are pods, and for applications that use it.
 
-use super::deploy::{Invocation, deploy};
+use super::deploy::{Invocation, confirm, deploy};
 use super::positional::InventoryArg;
 use super::reply::Reply;
-use crate::apply::deploy::reconcile::{Application, options, wait_for_pods};
+use crate::apply::deploy::applications::{self, Application};
+use crate::apply::deploy::merge_failures;
+use crate::apply::deploy::reconcile::{options, wait_for_pods};
 use crate::apply::kubernetes::installed::must_not_reset;
 use crate::apply::kubernetes::{ApplicationSecret, manifests, resize, secret_for, yaml};
 use crate::cli::keys::renew::renew_into;
@@ -61,7 +63,8 @@ pub(crate) enum K8sVerb {
         /// Readmits these nodes, whose volumes were lost, with empty logs
         #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
         replace: Vec<String>,
-        /// Removes the members that are not in the inventory
+        /// Removes the members that are not in the inventory; with --application, also revokes the
+        /// applications of earlier runs that are not listed
         #[arg(long, conflicts_with = "replace")]
         prune: bool,
         /// Continues even if the cluster cannot spare a node, which may cause an outage
@@ -110,7 +113,7 @@ pub(super) fn k8s(
             let secret = format!("{application}={target}").parse::<ApplicationSecret>();
             let secret =
                 secret.map_err(|why| Failure::usage(why, "correct --name or --namespace"))?;
-            secret.put(&cluster.existing_keys()?, &inventory.nodes)?;
+            secret.put(&cluster.current_keys(&cluster.named_nodes(&[])?)?, &inventory.nodes)?;
             let text = format!("wrote Secret {target}\n");
             return Ok(Reply {
                 exit: exit::DONE,
@@ -120,7 +123,8 @@ pub(super) fn k8s(
         }
         K8sVerb::Secret { application, name, .. } => {
             output::make_stdout_private()?;
-            vec![secret_for(&cluster.existing_keys()?, &inventory.nodes, application, name)?]
+            let keys = cluster.current_keys(&cluster.named_nodes(&[])?)?;
+            vec![secret_for(&keys, &inventory.nodes, application, name)?]
         }
         K8sVerb::Reconcile { applications, replace, prune, .. } => {
             return reconcile(cluster, applications, replace, *prune, given);
@@ -142,13 +146,36 @@ fn reconcile(
 ) -> Result<Reply, Failure> {
     wait_for_pods(cluster, &mut |line| output::stderr(format!("{line}\n").as_bytes()))?;
     applications.iter().for_each(|it| output::warn(&it.permissions.warnings()));
-    for change in applications.iter().filter_map(|application| application.change(cluster)) {
+    let removed = if prune { applications::removed(cluster, applications)? } else { Vec::new() };
+    let changes = applications.iter().filter_map(|application| application.change(cluster));
+    let removals = removed.iter().filter_map(|name| applications::change_of(cluster, name, None));
+    for change in changes.chain(removals) {
         output::stderr(format!("{}\n", super::plan::change_text(&change)).as_bytes());
     }
     let mut reply = deploy(cluster, given, options(cluster, replace, prune)?)?;
-    applications.iter().try_for_each(|application| application.ensure(cluster))?;
-    let secrets = applications.iter().map(|application| application.secret.clone());
-    let renewed = renew_into(cluster, secrets.collect(), given.format)?;
+    let ask = |name: &str| {
+        output::stderr(format!("the earlier certificates of {name} will be revoked\n").as_bytes());
+        if given.yes { Ok(()) } else { confirm() }
+    };
+    let mut on_step = |step: &str| {
+        output::stderr(format!("{step}\n").as_bytes());
+        Ok(())
+    };
+    // An application that fails, for example without the root key, does not hold up the others.
+    let mut failures = Vec::new();
+    let mut secrets = Vec::new();
+    for name in &removed {
+        failures.extend(applications::revoke(cluster, name, &ask, &mut on_step).err());
+    }
+    for application in applications {
+        match application.ensure(cluster, &ask) {
+            Ok(()) => secrets.push(application.secret.clone()),
+            Err(failure) => failures.push(failure),
+        }
+    }
+    let renewed = renew_into(cluster, secrets, given.format);
+    failures.extend(renewed.as_ref().err().cloned());
+    let renewed = merge_failures(failures).map_or(renewed, Err)?;
     if renewed.exit != exit::DONE {
         return Ok(renewed);
     }

@@ -197,7 +197,7 @@ fn execute(
             ssh_config(&cluster, person, *own_key, files_in.as_deref())
         }
         ClusterVerb::Audit(_) => audit(&cluster, &names),
-        ClusterVerb::Keys(verb) => keys(&cluster, given.desired, verb, &names, format),
+        ClusterVerb::Keys(verb) => keys(&cluster, given, verb, &names),
         ClusterVerb::K8s(verb) => k8s(&cluster, verb, given),
         ClusterVerb::Backup(args) => backup(&cluster, args, format),
         ClusterVerb::Restore(RestoreArgs { words, revision, dry_run }) => {

@@ -91,11 +91,7 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
             backup,
             host,
             prompt: ask,
-            plain_keys: desired
-                .people
-                .iter()
-                .filter_map(|it| Some(it.listed().ok()?.key))
-                .collect(),
+            plain_keys: desired.people.iter().filter_map(|it| it.listed().ok()).collect(),
             force,
         },
         desired,

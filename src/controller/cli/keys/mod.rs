@@ -1,50 +1,44 @@
 //! `paxos-ctl keys` issues, lists and revokes keys. `paxos-ctl ssh-config` prints an OpenSSH
 //! configuration that uses these keys.
 //!
-//! The modules `revoke`, `rotate`, `renew` and `diagnose` implement the corresponding subcommands.
+//! The modules `issue`, `revoke`, `rotate`, `renew` and `diagnose` implement those subcommands.
 //! `given_key` reads a public key file supplied by the user, and `passphrase` prompts for the
 //! passphrase of a CA.
 
 mod diagnose;
 mod given_key;
+mod issue;
 pub(crate) mod passphrase;
 pub(crate) mod renew;
-mod revoke;
+pub(crate) mod revoke;
 pub(crate) mod rotate;
 
 use super::exit;
+use crate::apply::credentials_folder::folder_in_config;
 use crate::apply::rotation::commands::KeyManager;
 use crate::apply::rotation::delivery::Delivered;
 use crate::apply::rotation::operation::KeyOperation;
 use crate::apply::rotation::rotate::Goal;
 use crate::cli::ctl::audit::journaled;
+use crate::cli::ctl::deploy::Invocation;
 use crate::cli::ctl::positional::{InventoryArg, NodeArgs};
 use crate::cli::ctl::progress::reporter;
 use crate::cli::ctl::reply::Reply;
-use crate::cli::output::warn;
-use crate::desired::Desired;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::keys::issued::{Issued, IssuedState};
-use crate::keys::people::new_key_note;
 use crate::keys::{ConfigFiles, OPERATOR};
-use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::report::table;
 use crate::wire::words::request::Format;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
+use issue::{Issue, issue};
 use renew::{PeopleArgs, schedule};
 use rotate::{RotationArgs, stage};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
-
-/// How long a certificate is valid by default: a working day.
-const VALID_DEFAULT: &str = "12h";
-
-const NO_HOST_REACHED: &str = "no host could be reached to check that this copy of the keys \
-    directory is up to date; if it is not, the nodes may refuse the new certificate";
 
 #[derive(Subcommand)]
 pub(super) enum KeysVerb {
@@ -54,6 +48,9 @@ pub(super) enum KeysVerb {
         words: InventoryArg,
     },
     /// Issues a certificate to a person or an application
+    ///
+    /// If the certificate lacks a permission of the name's last certificate, the command asks for
+    /// confirmation, and revokes the name's earlier certificates.
     Issue(Issue),
     /// Lists issued certificates and revocations
     List {
@@ -148,29 +145,6 @@ pub(super) enum KeysVerb {
     },
 }
 
-#[derive(Args)]
-pub(super) struct Issue {
-    /// The name of the person or application
-    name: String,
-    #[command(flatten)]
-    words: InventoryArg,
-    /// Permissions, separated by commas: admin, write, read, write:app1/, backup, compact
-    #[arg(long, value_name = "RIGHTS")]
-    role: String,
-    /// How long the certificate is valid, such as 8h or 30d
-    #[arg(long, value_name = "TIME", default_value = VALID_DEFAULT)]
-    valid: String,
-    /// Certifies this public key instead of creating a key pair
-    #[arg(long, value_name = "FILE")]
-    public_key: Option<PathBuf>,
-    /// Allows logins only from these addresses, like OpenSSH's source-address
-    #[arg(long, value_name = "CIDR")]
-    source_address: Option<String>,
-    /// Allows only this command, like OpenSSH's force-command
-    #[arg(long, value_name = "COMMAND")]
-    force_command: Option<String>,
-}
-
 /// The `keys rotate` options that conflict with `--until`. They select rotations that have no
 /// intermediate stage at which `--until` could pause.
 const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
@@ -253,18 +227,6 @@ pub(super) fn ssh_config(
     Ok(Reply { exit: exit::DONE, text, json })
 }
 
-fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
-    let is_plain = |c: char| !c.is_control() && !matches!(c, '"' | '\'' | '\\' | '$' | '%');
-    if folder.is_empty() || !folder.chars().all(is_plain) {
-        let message = format!("{folder:?} cannot be used as a folder in an ssh_config");
-        return Err(Failure::usage(
-            message,
-            "use a path that contains no quotes, such as '~/paxos'",
-        ));
-    }
-    Ok(Path::new(folder))
-}
-
 /// The context of a `keys` subcommand. The subcommand records its steps in a journal file, so that
 /// it can be resumed after an interruption.
 #[derive(Clone, Copy)]
@@ -298,11 +260,11 @@ impl KeysCommand<'_> {
 
 pub(super) fn keys(
     cluster: &Cluster,
-    desired: &Desired,
+    given: Invocation<'_>,
     verb: &KeysVerb,
     names: &[String],
-    format: Format,
 ) -> Result<Reply, Failure> {
+    let Invocation { desired, format, .. } = given;
     if !matches!(verb, KeysVerb::Init { .. }) {
         // Fail early if the cluster has no keys, so that no keys or journal are created as a side
         // effect.
@@ -311,7 +273,7 @@ pub(super) fn keys(
     let command = KeysCommand { cluster, left_out: &[], format };
     match verb {
         KeysVerb::Init { .. } => init(cluster),
-        KeysVerb::Issue(wanted) => issue(cluster, wanted),
+        KeysVerb::Issue(wanted) => issue(cluster, wanted, given),
         KeysVerb::List { .. } => list(cluster),
         KeysVerb::Revoke { what, reason, take_over, .. } => {
             command.revoke(what, reason, None, *take_over, &desired.people)
@@ -349,102 +311,6 @@ fn init(cluster: &Cluster) -> Result<Reply, Failure> {
         "epoch": keys.trust_bundle().epoch,
     });
     Ok(Reply { exit: exit::DONE, text, json })
-}
-
-fn issue(cluster: &Cluster, wanted: &Issue) -> Result<Reply, Failure> {
-    let Issue { name, role, valid, public_key, .. } = wanted;
-    let rights = role.parse::<Rights>().map_err(|error| {
-        Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
-    })?;
-    warn(&rights.warnings());
-    let lifetime = crate::files::quantity::duration(valid).ok_or_else(|| {
-        let message = format!("invalid duration {valid:?}");
-        let ambiguity = crate::files::quantity::ambiguity(valid);
-        Failure::usage(message, ambiguity.unwrap_or("for example, use --valid 8h or --valid 30d"))
-    })?;
-    let line = public_key.as_deref().map(given_key::read).transpose()?;
-    let (issuer, report) = KeyManager::of(cluster).issuer()?;
-    let grant = PersonGrant {
-        name: name.clone(),
-        rights,
-        source_addresses: wanted.source_address.clone(),
-        force_command: wanted.force_command.clone(),
-    };
-    // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
-    // expressed in ssh_config syntax, and no certificate should be issued in that case.
-    let private = public_key.as_deref().and_then(private_half);
-    let (ssh_config, edited) =
-        issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
-    // Older certificates of this person that allow more than the new one stay valid, so warn.
-    let wider = issuer.keys().wider_certificates(&grant, SystemTime::now())?;
-    let replaces_key = line.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys);
-    let issued = issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?;
-    let mut warnings: Vec<String> = wider.iter().map(wider_certificate_warning).collect();
-    warnings.extend(edited);
-    warnings.extend(replaces_key.then(|| new_key_note(name)));
-    if !report.reached_any_host {
-        warnings.push(NO_HOST_REACHED.to_owned());
-    }
-    if issuer.keys().needs_merge {
-        warnings.push(ctl_hint!(
-            "this keys directory and the hosts have different revocations or CAs; merge them: {}",
-            "keys resume"
-        ));
-    }
-    warn(&warnings);
-    let until = time(issued.valid_before);
-    let mut text = format!(
-        "issued {} until {until}\ncertificate {}\n",
-        issued.key_id,
-        issued.certificate.display()
-    );
-    if let Some(key) = &issued.key {
-        text.push_str(&format!("key {}\n", key.display()));
-    }
-    text.push_str(&format!("ssh_config {}\n", ssh_config.display()));
-    let key = issued.key.as_ref().or(private.as_ref());
-    if let (Some(_), Some(node)) = (key, cluster.topology.nodes.first()) {
-        let file = shell_words::quote(&ssh_config.to_string_lossy()).into_owned();
-        text.push_str(&format!("\ntry next:\n  ssh -F {file} {} paxos status\n", node.name));
-    }
-    let json = json!({
-        "ok": true,
-        "key_id": issued.key_id,
-        "serial": issued.serial.to_string(),
-        "certificate": issued.certificate,
-        "key": issued.key,
-        "ssh_config": ssh_config,
-        "valid_before": until,
-        "warnings": warnings,
-    });
-    Ok(Reply { exit: exit::DONE, text, json })
-}
-
-/// Returns the warning that the certificate `older` is still valid, and allows more than the
-/// certificate that was just issued.
-fn wider_certificate_warning(older: &Issued) -> String {
-    let (key_id, until) = (&older.key_id, time(older.valid_before));
-    let rights = older.permissions.as_ref().map_or_else(|| "unknown".to_owned(), Rights::to_string);
-    let works = match older.valid_before > SystemTime::now() {
-        true => format!("still works until {until}"),
-        false => format!("expired at {until}, but still works on open connections"),
-    };
-    ctl_hint!(
-        "the older certificate {key_id} (permissions: {rights}) {works}, without the limits of the \
-         new one; to revoke only that certificate, run: {}",
-        "keys revoke {key_id}"
-    )
-}
-
-/// Returns the private key next to a `.pub` file, if the key exists and its path can be written in
-/// an ssh_config.
-fn private_half(public: &Path) -> Option<PathBuf> {
-    let is_public = public.extension().is_some_and(|extension| extension == "pub");
-    let private = std::fs::canonicalize(public.with_extension("")).ok()?;
-    let text = private.to_str()?;
-    // If an ssh_config cannot represent the path, the user has to add the key manually.
-    let is_writable = !text.contains("${") && !text.contains(char::is_control);
-    (is_public && is_writable && private.is_file()).then_some(private)
 }
 
 pub(super) fn time(time: SystemTime) -> String {

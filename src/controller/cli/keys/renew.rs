@@ -1,6 +1,7 @@
 //! `paxos-ctl keys renew` and `paxos-ctl keys schedule`: renew certificates now, or every day.
 
 use super::{KeysCommand, delivered_reply, time};
+use crate::apply::credentials_folder::CredentialsFolder;
 use crate::apply::kubernetes::ApplicationSecret;
 use crate::apply::rotation::operation::KeyOperation;
 use crate::apply::rotation::renewal::{Renewal, RenewalRequest};
@@ -26,6 +27,14 @@ pub(crate) struct PeopleArgs {
     /// credentials to this Kubernetes Secret
     #[arg(long = "secret", value_name = "APPLICATION=[NAMESPACE/]SECRET,…", value_delimiter = ',')]
     secrets: Vec<ApplicationSecret>,
+    /// Also renews the certificate of this person or application, if it expires soon, and writes
+    /// its key, certificate, known_hosts and ssh_config into this folder
+    #[arg(long = "write-to", value_name = "NAME=DIR,…", value_delimiter = ',')]
+    folders: Vec<CredentialsFolder>,
+    /// With --write-to, the path that each folder will have on another machine [default: the one
+    /// that was last given for the folder]
+    #[arg(long, value_name = "FOLDER", requires = "folders")]
+    files_in: Option<String>,
 }
 
 /// The flags of [`PeopleArgs`] as they are written on the command line, as in `--person=alice`. A
@@ -33,27 +42,39 @@ pub(crate) struct PeopleArgs {
 /// interruption.
 const PERSON: &str = "--person=";
 const SECRET: &str = "--secret=";
+const WRITE_TO: &str = "--write-to=";
+const FILES_IN: &str = "--files-in=";
 
 impl PeopleArgs {
     /// Converts these options back into command-line arguments, for a journal or a systemd unit.
     fn args(&self) -> Vec<String> {
         let people = self.people.iter().map(|name| format!("{PERSON}{name}"));
-        people.chain(self.secrets.iter().map(|secret| format!("{SECRET}{secret}"))).collect()
+        let secrets = self.secrets.iter().map(|secret| format!("{SECRET}{secret}"));
+        let folders =
+            self.folders.iter().map(|it| format!("{WRITE_TO}{}={}", it.name, it.path.display()));
+        let files_in = self.files_in.iter().map(|folder| format!("{FILES_IN}{folder}"));
+        people.chain(secrets).chain(folders).chain(files_in).collect()
     }
 
     fn request(&self, nodes: &[String]) -> RenewalRequest {
-        let PeopleArgs { people, secrets } = self.clone();
-        RenewalRequest { nodes: nodes.to_vec(), people, secrets }
+        let PeopleArgs { people, secrets, folders, files_in } = self.clone();
+        RenewalRequest { nodes: nodes.to_vec(), people, secrets, folders, files_in }
     }
 
     /// Parses the arguments recorded in a journal into node names and flags.
     fn split(args: &[String]) -> (Vec<String>, PeopleArgs) {
         let (mut nodes, mut given) = (Vec::new(), PeopleArgs::default());
         for word in args {
-            match (word.strip_prefix(PERSON), word.strip_prefix(SECRET)) {
-                (Some(name), _) => given.people.push(name.to_owned()),
-                (_, Some(secret)) => given.secrets.extend(secret.parse().ok()),
-                _ => nodes.push(word.clone()),
+            if let Some(name) = word.strip_prefix(PERSON) {
+                given.people.push(name.to_owned());
+            } else if let Some(secret) = word.strip_prefix(SECRET) {
+                given.secrets.extend(secret.parse().ok());
+            } else if let Some(folder) = word.strip_prefix(WRITE_TO) {
+                given.folders.extend(folder.parse().ok());
+            } else if let Some(folder) = word.strip_prefix(FILES_IN) {
+                given.files_in = Some(folder.to_owned());
+            } else {
+                nodes.push(word.clone());
             }
         }
         (nodes, given)
@@ -119,7 +140,7 @@ pub(crate) fn renew_into(
     secrets: Vec<ApplicationSecret>,
     format: Format,
 ) -> Result<Reply, Failure> {
-    let people = PeopleArgs { people: Vec::new(), secrets };
+    let people = PeopleArgs { secrets, ..PeopleArgs::default() };
     KeysCommand { cluster, left_out: &[], format }.renew(&[], &people)
 }
 
@@ -208,10 +229,15 @@ mod tests {
     #[test]
     fn a_journal_keeps_whose_certificates_were_to_be_renewed() {
         let secret = "app=shop/paxos-client";
-        let given =
-            PeopleArgs { people: vec!["alice".to_owned()], secrets: vec![secret.parse().unwrap()] };
+        let given = PeopleArgs {
+            people: vec!["alice".to_owned()],
+            secrets: vec![secret.parse().unwrap()],
+            folders: vec!["web=/srv/web".parse().unwrap()],
+            files_in: Some("~/paxos".to_owned()),
+        };
         let args = [vec!["node1".to_owned()], given.args()].concat();
-        assert_eq!(args, ["node1", "--person=alice", "--secret=app=shop/paxos-client"]);
+        assert_eq!(args[..3], ["node1", "--person=alice", "--secret=app=shop/paxos-client"]);
+        assert_eq!(args[3..], ["--write-to=web=/srv/web", "--files-in=~/paxos"]);
         let (nodes, again) = PeopleArgs::split(&args);
         assert_eq!((nodes, again.args()), (vec!["node1".to_owned()], given.args()));
     }

@@ -13,7 +13,7 @@ use crate::files::encoding;
 use crate::keys::KeysError;
 use crate::keys::files::read_key;
 use crate::keys::inherited::is_fingerprint;
-use crate::keys::issued::{RevocationCause, Target};
+use crate::keys::issued::{RevocationCause, Revoked, Target, new_request};
 use crate::keys::nodes::NODE_KEY;
 use crate::transport::pki::bundle::fingerprint;
 use crate::transport::pki::diagnosis::Presented;
@@ -130,33 +130,26 @@ fn must_be_issued(cluster: &Cluster, key_id: &str) -> Result<(), Failure> {
     Err(failure.with_hint(hint))
 }
 
-/// Returns a warning if the revocation may fail to lock the user out. For example, the name may be
-/// misspelled, or the inventory may list a public key with which the user can log in without a
-/// certificate.
+/// Returns a warning if nothing is known under the revoked name, which may then be misspelled.
 fn target_warning(
     cluster: &Cluster,
-    listed: &[PlainKey],
     target: &Target,
+    revoked: &Revoked,
 ) -> Result<Option<String>, Failure> {
+    let Target::Person(name) = target else { return Ok(None) };
     let issued = cluster.existing_keys()?.issued()?;
-    let is_listed = |name: &str| listed.iter().any(|one| one.name == name);
-    Ok(match target {
-        Target::Name(name) | Target::Person(name) if is_listed(name) => Some(format!(
-            "revoking a name does not affect the key that paxos_people lists for {name}; revoke \
-             that key's file, or remove the entry and deploy"
-        )),
-        Target::Person(name) if issued.iter().all(|one| one.person.as_ref() != Some(name)) => {
-            Some(format!(
-                "this copy of the keys directory has no record of {name}; check its spelling. \
-                 Unix accounts and certificates from other CAs are not affected"
-            ))
-        }
-        _ => None,
-    })
+    let is_known = issued.iter().any(|one| one.person.as_ref() == Some(name))
+        || revoked.revocations.iter().any(|line| line.as_name().is_none());
+    Ok((!is_known).then(|| {
+        format!(
+            "this copy of the keys directory has no record of {name}; check its spelling. Unix \
+             accounts and certificates from other CAs are not affected"
+        )
+    }))
 }
 
 /// Formats a revocation for display.
-fn revocation_text(revocation: &Revocation) -> String {
+pub(crate) fn revocation_text(revocation: &Revocation) -> String {
     match revocation {
         Revocation::Serial(ca, serial) => format!("certificate {serial} of the {ca} CA"),
         Revocation::KeyId(key_id) => format!("certificate {key_id}"),
@@ -185,7 +178,7 @@ impl KeysCommand<'_> {
             must_be_issued(self.cluster, key_id)?;
         }
         // A resumed command reuses this ID, which lets it find the revocation that it has signed.
-        let request = resumed.unwrap_or_else(|| format!("request-{:x}", rand::random::<u64>()));
+        let request = resumed.unwrap_or_else(new_request);
         let cause = RevocationCause { reason, request: Some(&request) };
         let operation = KeyOperation::Revoke {
             target: what.to_owned(),
@@ -198,7 +191,7 @@ impl KeysCommand<'_> {
         let word = if revoked.changed { "revoked" } else { "already revoked:" };
         let lines: Vec<String> = revoked.revocations.iter().map(revocation_text).collect();
         let text = format!("{word} {}; trust bundle {epoch}\n", lines.join(", "));
-        let warnings = Vec::from_iter(target_warning(self.cluster, listed, &target)?);
+        let warnings = Vec::from_iter(target_warning(self.cluster, &target, &revoked)?);
         warn(&warnings);
         let json = json!({
             "changed": revoked.changed,

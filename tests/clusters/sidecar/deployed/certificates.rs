@@ -8,6 +8,7 @@ use super::fixture::{
     APP, certificate_states, deploy_cluster, paxos_via, set_sidecars, sidecar_directory,
     sidecar_status,
 };
+use crate::keys::fixtures::{copy_keys_directory, ctl_with_keys, issue_without_revoking};
 use crate::permit;
 use serde_json::Value;
 use std::fs;
@@ -16,9 +17,8 @@ use support::{Cluster, free_port, run};
 
 /// Issues a certificate for the key of the sidecar `app`, without installing it on the host.
 fn issue_for_app(cluster: &Cluster, permissions: &str, lifetime: &str) {
-    let key = cluster.path("keys/people/sidecar@app.pub");
-    let args = ["issue", "sidecar@app", "--role", permissions, "--valid", lifetime, "--public-key"];
-    cluster.keys(&[&args[..], &[key.to_str().unwrap()]].concat()).expect(0);
+    let lifetime = humantime::parse_duration(lifetime).unwrap();
+    issue_without_revoking(cluster, "sidecar@app", permissions, lifetime);
 }
 
 /// Issues a certificate for the sidecar `app` that is valid for one day, and so is due for renewal.
@@ -46,22 +46,37 @@ fn a_sidecar_gets_renewed_certificates_and_new_cas_while_it_runs() {
 }
 
 #[test]
-fn narrowing_permissions_revokes_the_old_certificate_once_the_root_key_is_available() {
+fn narrowing_permissions_needs_the_root_key_and_revokes_the_certificates_of_every_copy() {
     let _permit = permit::ordinary();
     let cluster = deploy_cluster(&["app: {paxos_sidecar_rights: write}"]);
+    let copy = cluster.path("copy");
+    copy_keys_directory(&cluster, &copy);
+    ctl_with_keys(&cluster, &copy, &["keys", "rotate", "--operators"]).expect(0);
+    // Neither this copy nor the host keeps the certificate that the other copy has issued.
+    cluster.keys(&["rotate", "--operators"]).expect(0);
+    let unknown = copy.join("people/sidecar@app-cert.pub");
+    let diagnose = || cluster.keys(&["diagnose", unknown.to_str().unwrap()]);
+    diagnose().expect(0);
+
     // A revocation must be signed with the root key, which operators may keep offline.
     let (root, offline) = (cluster.path("keys/root"), cluster.path("offline"));
     fs::rename(&root, &offline).unwrap();
     set_sidecars(&cluster, &[APP]);
-    let output = cluster.deploy().expect(0).output();
-    assert!(output.contains("keys revoke sidecar@app@"), "{output}");
-    paxos_via(&cluster, "app", "put /other v").expect(77);
+    let output = cluster.deploy().expect(78).output();
+    assert!(output.contains("sidecar@app keeps its permissions"), "{output}");
 
     fs::rename(&offline, &root).unwrap();
     assert!(cluster.deploy().expect(0).stdout().contains("revoke its old certificate"));
-    assert_eq!(certificate_states(&cluster, "sidecar@app"), ["revoked", "valid"]);
-    paxos_via(&cluster, "app", "put /app/k v").expect(0);
+    diagnose().expect(3);
     cluster.ctl(&["plan"]).expect(0);
+    ctl_with_keys(&cluster, &copy, &["keys", "rotate", "--operators"]).expect(0);
+    paxos_via(&cluster, "app", "put /app/k v").expect(0);
+    paxos_via(&cluster, "app", "put /other v").expect(77);
+
+    // `keys issue` keeps the sidecar's key too, and delivers the certificate.
+    cluster.keys(&["issue", "sidecar@app", "--role", "write:/app/a/", "--yes"]).expect(0);
+    paxos_via(&cluster, "app", "put /app/a/k v").expect(0);
+    paxos_via(&cluster, "app", "put /app/k v").expect(77);
 }
 
 #[test]
@@ -77,8 +92,8 @@ fn permissions_are_narrowed_although_the_host_of_a_node_is_unreachable() {
         free_port()
     );
     cluster.edit_inventory(|text| text.replacen("  hosts:\n", &unreachable, 1));
-    let output = cluster.ctl(&["deploy", "--yes", "--limit", "app"]).expect(0).output();
-    assert!(output.contains("warning: gone may accept sidecar@app@"), "{output}");
+    let output = cluster.ctl(&["deploy", "--yes", "--limit", "app"]).expect(1).output();
+    assert!(output.contains("not active on every node") && output.contains("gone: "), "{output}");
     assert_eq!(certificate_states(&cluster, "sidecar@app"), ["revoked", "valid"]);
     paxos_via(&cluster, "app", "put /other v").expect(77);
 }
@@ -202,6 +217,9 @@ fn a_revoked_sidecar_stays_revoked_until_it_is_installed_again() {
     let cluster = deploy_cluster(&[APP]);
     cluster.keys(&["revoke", "sidecar@app"]).expect(0);
     assert_eq!(sidecar_status(&cluster)["health"], "revoked");
+    let key = cluster.path("keys/people/sidecar@app.pub");
+    let output = cluster.keys(&["diagnose", key.to_str().unwrap()]).expect(3).output();
+    assert!(output.contains("by the line: revoked key"), "{output}");
     let output = cluster.keys(&["renew"]).expect(0).output();
     assert!(output.contains("sidecar app: warning: it is not renewed"), "{output}");
     assert!(cluster.deploy().expect(78).output().contains("take app out of the group"));

@@ -1,0 +1,237 @@
+//! Gives the applications of the Helm chart the permissions that its values list, and revokes those
+//! that were removed from the values.
+//!
+//! The file `people/NAME.rights` in the keys directory marks a name as an application of the chart,
+//! and holds the permissions that were last applied.
+
+use crate::apply::kubernetes::ApplicationSecret;
+use crate::apply::rotation::commands::KeyManager;
+use crate::facts::cluster::{Cluster, StepCallback};
+use crate::keys::files::{list, write_text};
+use crate::keys::issued::Target;
+use crate::keys::{DAY, KeysError, OPERATOR};
+use crate::plan::access::Change;
+use crate::transport::pki::certify::PersonGrant;
+use crate::transport::pki::rights::Rights;
+use crate::wire::error::Failure;
+use std::fs;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::{Duration, SystemTime};
+
+/// Lifetime of an application's certificate, the same as for node certificates.
+const LIFETIME: Duration = DAY.saturating_mul(90);
+
+const SUFFIX: &str = ".rights";
+
+/// Asks the operator whether the earlier certificates of a name may be revoked.
+pub(crate) type Confirm<'a> = &'a dyn Fn(&str) -> Result<(), Failure>;
+
+fn permissions_file(cluster: &Cluster, name: &str) -> PathBuf {
+    cluster.keys_dir.join("people").join(format!("{name}{SUFFIX}"))
+}
+
+/// Returns the change from the recorded permissions of `name` to `after`, if they differ.
+pub(crate) fn change_of(cluster: &Cluster, name: &str, after: Option<String>) -> Option<Change> {
+    let before = fs::read_to_string(permissions_file(cluster, name)).ok();
+    (before != after).then(|| Change { who: format!("application {name}"), before, after })
+}
+
+/// Returns the applications that an earlier run has certified, and that are not `listed`.
+///
+/// An empty list removes nothing. The chart always lists at least its test application, but its
+/// hooks and operators run `k8s reconcile --prune` without any list.
+pub(crate) fn removed(cluster: &Cluster, listed: &[Application]) -> Result<Vec<String>, Failure> {
+    if listed.is_empty() {
+        return Ok(Vec::new());
+    }
+    let files = list(&cluster.keys_dir.join("people"))?;
+    let names = files.iter().filter_map(|path| path.file_name()?.to_str()?.strip_suffix(SUFFIX));
+    let is_removed = |name: &&str| {
+        // The file may also be the private key of a person whose name ends in the suffix.
+        let text = fs::read_to_string(permissions_file(cluster, name)).unwrap_or_default();
+        text.parse::<Rights>().is_ok() && listed.iter().all(|it| it.secret.application != *name)
+    };
+    Ok(names.filter(is_removed).map(str::to_owned).collect())
+}
+
+/// Revokes a removed application. Its key is revoked too, because it remains in the Secret.
+pub(crate) fn revoke(
+    cluster: &Cluster,
+    name: &str,
+    confirm: Confirm<'_>,
+    on_step: StepCallback<'_>,
+) -> Result<(), Failure> {
+    let manager = KeyManager::of(cluster);
+    let (mut issuer, _) = manager.issuer()?;
+    manager.catch_up_with_names(&issuer, &[name])?;
+    // An operator who keeps the root key offline has to revoke the name by hand.
+    let last = issuer.keys().last_certificate(name);
+    if !last.is_some_and(|it| issuer.keys().revokes_holder(&it)) {
+        issuer.prepare_to_narrow(name).map_err(|failure| {
+            failure.with_hint(ctl_hint!("with the root key, run: {}", "keys revoke {name}"))
+        })?;
+        confirm(name)?;
+        let target = Target::Person(name.to_owned());
+        let reason = "the application was removed";
+        manager.revoke_by(&mut issuer, &target, reason, Some(false), on_step)?;
+    }
+    let file = permissions_file(cluster, name);
+    Ok(fs::remove_file(&file).map_err(KeysError::file("delete", &file))?)
+}
+
+/// An application whose certificate is delivered in a Kubernetes Secret.
+#[derive(Clone)]
+pub(crate) struct Application {
+    pub(crate) secret: ApplicationSecret,
+    pub(crate) permissions: Rights,
+    /// The permissions as written on the command line.
+    spec: String,
+}
+
+/// Parses `NAME=[NAMESPACE/]SECRET=RIGHTS`.
+impl FromStr for Application {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Application, String> {
+        let [name, secret, spec] = text.splitn(3, '=').collect::<Vec<_>>()[..] else {
+            return Err(
+                "expected NAME=SECRET=RIGHTS, such as shop=shop-paxos=write:/shop/".to_owned()
+            );
+        };
+        if name == OPERATOR {
+            return Err(format!("{OPERATOR} is the name of paxos-ctl's own certificate"));
+        }
+        let permissions = spec.parse::<Rights>().map_err(|error| error.to_string())?;
+        let secret = format!("{name}={secret}").parse()?;
+        Ok(Application { secret, permissions, spec: spec.to_owned() })
+    }
+}
+
+impl Application {
+    /// Returns the change that [`Application::ensure`] would make to the application's permissions.
+    pub(crate) fn change(&self, cluster: &Cluster) -> Option<Change> {
+        change_of(cluster, &self.secret.application, Some(self.spec.clone()))
+    }
+
+    /// Issues a certificate for the application, unless the application already has one with the
+    /// same permissions. If the permissions are narrowed, the earlier certificates are revoked. The
+    /// caller must then run a renewal, which delivers the certificate and the revocation.
+    ///
+    /// An unchanged certificate is not replaced even if it has been revoked. Otherwise an
+    /// unattended run would undo an operator's revocation.
+    pub(crate) fn ensure(&self, cluster: &Cluster, confirm: Confirm<'_>) -> Result<(), Failure> {
+        let name = &self.secret.application;
+        if self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)? {
+            return Ok(());
+        }
+        let grant = PersonGrant {
+            name: name.clone(),
+            rights: self.permissions.clone(),
+            source_addresses: None,
+            force_command: None,
+        };
+        let manager = KeyManager::of(cluster);
+        let (mut issuer, _) = manager.issuer()?;
+        let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
+        let now = SystemTime::now();
+        if issuer.keys().narrowed_by(&grant, &records.certificates, now)?.is_some() {
+            issuer.prepare_to_narrow(name).map_err(|failure| {
+                let role = shell_words::quote(&self.spec);
+                failure.with_hint(ctl_hint!(
+                    "with the root key, run {}; then deploy again",
+                    "keys issue {name} --role {role} --valid 90d"
+                ))
+            })?;
+            confirm(name)?;
+            issuer.merge()?;
+            issuer.issue_narrower(&grant, LIFETIME, None, None)?;
+        } else {
+            issuer.issue(&grant, LIFETIME, None, now)?;
+        }
+        // The renewal that follows reports hosts that cannot be updated.
+        let _warning = manager.record_on_hosts(issuer.keys(), name, &records);
+        Ok(write_text(&permissions_file(cluster, name), &self.spec)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::apply::rotation::test_cluster::{TestCluster, file, silent};
+    use crate::transport::pki::bundle::CaRole;
+    use crate::transport::pki::certify::Certificate;
+    use crate::transport::pki::identity;
+    use crate::transport::pki::trust_bundle::Bundle;
+
+    fn application(name: &str, permissions: &str) -> Application {
+        format!("{name}={name}-paxos={permissions}").parse().unwrap()
+    }
+
+    /// Applies the permissions as `k8s reconcile` does, and returns the newest certificate.
+    fn apply(fixture: &TestCluster, name: &str, permissions: &str) -> Result<Certificate, Failure> {
+        application(name, permissions).ensure(&fixture.cluster, &silent)?;
+        assert!(fixture.renew(&[])?.missed.is_empty());
+        Ok(fixture.keys().last_certificate(name).unwrap())
+    }
+
+    fn is_revoked_on_hosts(fixture: &TestCluster, certificate: &Certificate) -> [bool; 3] {
+        fixture.each(file(identity::BUNDLE)).map(|text| {
+            let bundle = Bundle::verify_self_signed(str::from_utf8(&text).unwrap()).unwrap();
+            bundle.revokes_certificate(CaRole::Operator, certificate).is_some()
+        })
+    }
+
+    #[test]
+    fn narrowing_or_removing_an_application_revokes_its_certificates() {
+        let fixture = TestCluster::new();
+        let wide = apply(&fixture, "shop", "write").unwrap();
+        let narrow = apply(&fixture, "shop", "read").unwrap();
+        assert_eq!(wide.public_key(), narrow.public_key());
+        assert_eq!(is_revoked_on_hosts(&fixture, &wide), [true; 3]);
+        assert_eq!(is_revoked_on_hosts(&fixture, &narrow), [false; 3]);
+
+        let others = [application("web", "read")];
+        assert!(removed(&fixture.cluster, &[]).unwrap().is_empty());
+        assert!(removed(&fixture.cluster, &[application("shop", "read")]).unwrap().is_empty());
+        assert_eq!(removed(&fixture.cluster, &others).unwrap(), ["shop"]);
+        revoke(&fixture.cluster, "shop", &silent, &mut silent).unwrap();
+        assert_eq!(is_revoked_on_hosts(&fixture, &narrow), [true; 3]);
+        assert!(removed(&fixture.cluster, &others).unwrap().is_empty());
+
+        let added_again = apply(&fixture, "shop", "read").unwrap();
+        assert_ne!(added_again.public_key(), narrow.public_key());
+        assert_eq!(is_revoked_on_hosts(&fixture, &added_again), [false; 3]);
+    }
+
+    #[test]
+    fn only_withdrawing_access_needs_the_root_key() {
+        let fixture = TestCluster::new();
+        let [root, offline] = ["root", "offline"].map(|name| fixture.folder.path().join(name));
+        fs::rename(&root, &offline).unwrap();
+        apply(&fixture, "shop", "read").unwrap();
+        let wide = apply(&fixture, "shop", "write").unwrap();
+        let refused = apply(&fixture, "shop", "read").unwrap_err();
+        assert!(refused.hint.contains("keys issue shop --role read"), "{refused:?}");
+        assert_eq!(fixture.keys().last_certificate("shop"), Some(wide));
+        let refused = revoke(&fixture.cluster, "shop", &silent, &mut silent).unwrap_err();
+        assert!(refused.hint.contains("keys revoke shop"), "{refused:?}");
+
+        fs::rename(&offline, &root).unwrap();
+        fixture.revoke("shop").unwrap();
+        fs::rename(&root, &offline).unwrap();
+        revoke(&fixture.cluster, "shop", &silent, &mut silent).unwrap();
+    }
+
+    #[test]
+    fn an_application_has_a_name_a_secret_and_rights() {
+        let shop: Application = "shop=front/key=read,write:/a=b/".parse().unwrap();
+        assert_eq!(
+            (&*shop.secret.to_string(), &*shop.spec),
+            ("shop=front/key", "read,write:/a=b/")
+        );
+        for text in ["shop", "shop=key", "shop=key=", "shop=Key=read", "operator=key=read"] {
+            assert!(text.parse::<Application>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Finds out what the hosts know about a name, because another copy of the keys directory may have
+//! issued its certificates.
+//!
+//! Each node's host keeps the certificate that `keys issue` last signed for a name. The node does
+//! not read it. A host cannot forge such a record, because it is signed by the operator CA.
+
+use super::commands::{KeyManager, Signing};
+use crate::desired::NodeSpec;
+use crate::facts::access::AccessLists;
+use crate::facts::sidecar_files::certificate_in;
+use crate::facts::sidecars::Sidecar;
+use crate::facts::trust::Identity;
+use crate::host::wait::in_parallel;
+use crate::host::{HostState, NodePaths, Wanted, in_keys, names};
+use crate::keys::issued::Target;
+use crate::keys::newer::bundles_in;
+use crate::keys::nodes::NODE_KEY;
+use crate::keys::{ClusterKeys, Issuer, KeysError};
+use crate::transport::pki::bundle::{CaRole, fingerprint};
+use crate::transport::pki::certify::{self, Certificate};
+use crate::transport::pki::identity::{ListedKey, is_person_name};
+use crate::transport::pki::trust_bundle::Bundle;
+use crate::wire::error::Failure;
+use crate::wire::show::access::SIDECAR_PREFIX;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::SystemTime;
+
+/// The hosts' records of some names.
+#[derive(Default)]
+pub(crate) struct Records<'a> {
+    /// The nodes whose hosts were read.
+    nodes: Vec<&'a NodeSpec>,
+    /// The recorded certificates, which have not been verified.
+    pub(crate) certificates: Vec<Certificate>,
+    /// The newest genuine trust bundle of each host.
+    pub(crate) bundles: Vec<Bundle>,
+}
+
+/// Returns the path of a name's record on a host.
+fn record_file(name: &str) -> String {
+    in_keys(&format!("person.{name}-cert.pub"))
+}
+
+impl<'a> KeyManager<'a> {
+    /// Inspects the reachable hosts that hold a node of this cluster. The contents of the files
+    /// `more` follow those of [`names::of_trust`].
+    fn installed(&self, keys: &ClusterKeys, more: Vec<String>) -> Vec<(&'a NodeSpec, HostState)> {
+        let files = [names::of_trust(), more].concat();
+        let nodes = &self.cluster.topology.nodes;
+        let found = in_parallel(nodes, |node| {
+            let wanted = Wanted { executable: None, files: &files };
+            self.cluster.host.find(&NodePaths::of(node), &wanted).ok()
+        });
+        let reached = nodes.iter().zip(found).filter_map(|(node, found)| Some((node, found?)));
+        reached
+            .filter(|(_, it)| it.node_key.is_some() && Identity::of(keys, it) == Identity::Ours)
+            .collect()
+    }
+
+    /// Reads the hosts' records of `people`. If another copy of the keys directory has changed a
+    /// person's permissions, saves that certificate in this copy.
+    pub(crate) fn catch_up_with_names(
+        &self,
+        issuer: &Issuer,
+        people: &[&str],
+    ) -> Result<Records<'a>, KeysError> {
+        let mut records = Records::default();
+        let valid = people.iter().filter(|name| is_person_name(name));
+        let files: Vec<String> = valid.map(|name| record_file(name)).collect();
+        if files.is_empty() {
+            return Ok(records);
+        }
+        let parse =
+            |bytes: &Vec<u8>| Certificate::from_openssh(str::from_utf8(bytes).ok()?.trim()).ok();
+        for (node, found) in self.installed(issuer.keys(), files) {
+            let texts = found.files.iter().skip(names::of_trust().len()).flatten();
+            records.certificates.extend(texts.filter_map(parse));
+            let bundles = bundles_in(&found).into_iter().filter_map(|it| issuer.keys().verify(it));
+            records.bundles.extend(bundles.max_by_key(|bundle| bundle.epoch));
+            records.nodes.push(node);
+        }
+        for name in people {
+            let successor = issuer.keys().successor(name, &records.certificates, SystemTime::now());
+            if let Some(certificate) = successor {
+                issuer.save_person(name, certificate)?;
+            }
+        }
+        Ok(records)
+    }
+
+    /// Records the newest certificate of `name` on the hosts. One record is enough for the other
+    /// copies of the keys directory, so this returns a warning only if every host has failed.
+    pub(crate) fn record_on_hosts(
+        &self,
+        keys: &ClusterKeys,
+        name: &str,
+        records: &Records<'_>,
+    ) -> Option<String> {
+        let line = certify::certificate_line(&keys.last_certificate(name)?);
+        let results = in_parallel(&records.nodes, |node| {
+            let paths = NodePaths::of(node);
+            self.cluster.host.receive(&paths, &record_file(name), 0o644, line.as_bytes())
+        });
+        let error = results.into_iter().reduce(Result::or)?.err()?;
+        Some(format!("other copies of the keys directory cannot see this certificate: {error}"))
+    }
+
+    /// Resolves the target of a revocation. For a person's name, also returns the fingerprints of
+    /// the keys that are revoked with it: its plain keys, and a sidecar's key.
+    pub(super) fn with_keys_of_name(
+        &self,
+        keys: &ClusterKeys,
+        target: &Target,
+    ) -> Result<(Target, BTreeSet<String>), Failure> {
+        let (Target::Name(name) | Target::Person(name)) = target else {
+            return Ok((target.clone(), BTreeSet::new()));
+        };
+        let mut prints = self.plain_keys_of(keys, name);
+        if name.starts_with(SIDECAR_PREFIX) {
+            prints.extend(self.sidecar_keys_of(keys, name)?);
+        }
+        if prints.is_empty() {
+            return Ok((target.clone(), prints));
+        }
+        if matches!(target, Target::Name(_)) && keys.node_path(name, NODE_KEY).exists() {
+            return Err(KeysError::Ambiguous(name.clone()).into());
+        }
+        Ok((Target::Person(name.clone()), prints))
+    }
+
+    /// Returns the plain keys that the inventory, or most hosts, list under `name`. One host alone
+    /// could list any key, to get that key revoked.
+    fn plain_keys_of(&self, keys: &ClusterKeys, name: &str) -> BTreeSet<String> {
+        let print_of = |it: &ListedKey| (it.name == name).then(|| fingerprint(&it.key));
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for (_, found) in self.installed(keys, Vec::new()) {
+            let people = AccessLists::of(&found).people;
+            let listed = people.lines().filter_map(|line| print_of(&ListedKey::parse(line).ok()??));
+            for print in listed.collect::<BTreeSet<String>>() {
+                *counts.entry(print).or_default() += 1;
+            }
+        }
+        counts.retain(|_, count| 2 * *count > self.cluster.topology.nodes.len());
+        counts.into_keys().chain(self.cluster.plain_keys.iter().filter_map(print_of)).collect()
+    }
+
+    /// Returns the keys that were certified for the sidecar `name`, here or according to its host.
+    fn sidecar_keys_of(&self, keys: &ClusterKeys, name: &str) -> Result<Vec<String>, Failure> {
+        let (own, others): (Vec<_>, Vec<_>) =
+            keys.issued()?.into_iter().partition(|it| it.person.as_deref() == Some(name));
+        let mut prints: Vec<String> = own.into_iter().map(|it| it.key).collect();
+        // Neither a damaged record nor an unreachable host may block a revocation.
+        let sidecars = Sidecar::all(self.cluster).unwrap_or_default();
+        if let Some(sidecar) = sidecars.iter().find(|it| it.key_name() == name)
+            && let Ok(installed) = sidecar.read_installed(self.cluster, keys)
+            && let Some(certificate) = certificate_in(&installed.files)
+            && keys.is_trusted(CaRole::Operator, &certificate)
+            && keys.grant_of(&certificate).is_some_and(|grant| grant.name == name)
+        {
+            prints.push(fingerprint(&certificate.public_key().clone().into()));
+        }
+        // A compromised host may have presented someone else's public key as its own.
+        prints.retain(|print| others.iter().all(|other| other.key != *print));
+        Ok(prints)
+    }
+}
+
+impl Issuer {
+    /// Loads the root key, which [`Issuer::issue_narrower`] needs.
+    pub(crate) fn prepare_to_narrow(&self, name: &str) -> Result<(), Failure> {
+        self.prepare(Signing::Bundle).map_err(|error| {
+            let failure = Failure::from(error);
+            let message = format!(
+                "{name} keeps its permissions, because its earlier certificates cannot be revoked: \
+                 {}",
+                failure.message
+            );
+            failure.with_message(message)
+        })
+    }
+}

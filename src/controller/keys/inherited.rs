@@ -1,18 +1,25 @@
-//! Carries revoked keys over to a cluster that is restored from a backup.
+//! Carries revocations over to a cluster that is restored from a backup.
 //!
-//! The new cluster has new CAs, so it rejects the old cluster's certificates. But the inventory
-//! still lists the same plain public keys and external user CAs, which would let a revoked key log
-//! in again. Revocations are recorded in *bundles*, the signed lists of CAs and revocations.
+//! The inventory still lists the same plain public keys and external user CAs, which would let a
+//! revoked key log in again. If the new cluster reuses a CA of the old one, it would also accept
+//! the revoked certificates. Revocations are recorded in *bundles*, the signed lists of CAs and
+//! revocations.
 
-use super::{ClusterKeys, Issuer, KeysError, read_keys};
+use super::files::read_public;
+use super::issuer::ca_file;
+use super::{ClusterKeys, Issuer, KeysError, OPERATOR, read_keys};
 use crate::paxos::ballot::ClusterId;
-use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::bundle::{CaRole, fingerprint};
+use crate::transport::pki::certify::load_key_file;
+use crate::transport::pki::revocations::merged_revocations;
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use crate::wire::error::{Code, Failure};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::SystemTime;
 
 /// Returns whether `word` is a key's SHA-256 fingerprint. A bundle's parser checks only its prefix.
 pub(crate) fn is_fingerprint(word: &str) -> bool {
@@ -27,17 +34,18 @@ fn revoked_keys(bundle: &Bundle) -> impl Iterator<Item = String> {
     })
 }
 
-/// Returns the fingerprints that a backup's bundles revoke, and the number of signed chains that
-/// the bundles form. A chain begins with a bundle that is signed by its own root key.
+/// Returns the bundles in a backup whose signatures are valid, and the number of signed chains that
+/// they form. A chain begins with a bundle that is signed by its own root key.
 ///
 /// Each later bundle is signed by a root key that its predecessor lists. A second chain can only
 /// come from a compromised node. The backup cannot show which chain is the forged one, so all of
 /// them count: a forgery can then revoke keys, but cannot hide a revocation.
-pub(crate) fn revoked_in_backup(
+pub(crate) fn bundles_in_backup(
     cluster: ClusterId,
     published: &[(u64, Bytes)],
-) -> (BTreeSet<String>, usize) {
-    let (mut revoked, mut chains) = (BTreeSet::new(), Vec::<Bundle>::new());
+) -> (Vec<Bundle>, usize) {
+    let mut verified_bundles = Vec::new();
+    let mut chains: Vec<Bundle> = Vec::new();
     for text in published.iter().filter_map(|(_, signed)| std::str::from_utf8(signed).ok()) {
         // `chains` holds the newest bundle of each chain. Find the chain that this bundle
         // continues, or else accept it as the start of a new chain (`last` is then `None`).
@@ -49,23 +57,66 @@ pub(crate) fn revoked_in_backup(
         let Some((bundle, last)) = verified.filter(|(it, _)| it.cluster_id == cluster) else {
             continue;
         };
-        revoked.extend(revoked_keys(&bundle));
+        verified_bundles.push(bundle.clone());
         match last {
             Some(last) if bundle.epoch > last.epoch => *last = bundle,
             Some(_) => {}
             None => chains.push(bundle),
         }
     }
-    (revoked, chains.len())
+    (verified_bundles, chains.len())
 }
 
-/// Searches the subdirectories of `folder` for the keys directory of `cluster`, and returns the
-/// fingerprints that its bundle revokes.
-pub(crate) fn revoked_in_folder(cluster: ClusterId, folder: &Path) -> BTreeSet<String> {
+/// Searches the subdirectories of `folder` for keys directories of `cluster`, and returns their
+/// bundles.
+pub(crate) fn bundles_in_folder(cluster: ClusterId, folder: &Path) -> Vec<Bundle> {
     let directories = super::files::list(folder).unwrap_or_default();
     let all = directories.iter().filter_map(|directory| read_keys(directory).ok().flatten());
-    let own: Vec<ClusterKeys> = all.filter(|keys| keys.cluster_id() == cluster).collect();
-    own.iter().flat_map(|keys| revoked_keys(&keys.bundle)).collect()
+    all.filter(|keys| keys.cluster_id() == cluster).map(|keys| keys.bundle).collect()
+}
+
+/// The revocations that a restored cluster takes over.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Inheritance {
+    /// The fingerprints of revoked keys.
+    pub(crate) keys: BTreeSet<String>,
+    /// The revocations of names, serial numbers and key IDs. Empty unless a CA is reused.
+    pub(crate) certificates: Vec<Revocation>,
+}
+
+impl Inheritance {
+    /// Collects the revocations of the `old` bundles for the cluster whose keys are, or will be, in
+    /// `directory`. Fails if that cluster would use a CA that the old one has revoked.
+    pub(crate) fn of(old: &[Bundle], directory: &Path) -> Result<Inheritance, Failure> {
+        let keys: BTreeSet<String> = old.iter().flat_map(revoked_keys).collect();
+        let mut reuses_ca = false;
+        for role in CaRole::ALL {
+            let path = directory.join(ca_file(role));
+            let private = || Some(load_key_file(&path).ok()?.public_key().clone());
+            let Some(key) = read_public(directory, &ca_file(role))?.or_else(private) else {
+                continue;
+            };
+            if keys.contains(&fingerprint(&key)) {
+                let path = path.display();
+                let message = format!("the backup's cluster has revoked the {role} key in {path}");
+                let hint = "supply the keys that the cluster used last, or none, in a new keys \
+                    directory";
+                return Err(Failure::new(Code::BadSettings, message, hint));
+            }
+            let mut old_cas = old.iter().flat_map(|bundle| &bundle.ca_keys);
+            reuses_ca |= old_cas.any(|ca| ca.key.key_data() == key.key_data());
+        }
+        let mut certificates = Vec::new();
+        if reuses_ca {
+            certificates = merged_revocations(&Vec::from_iter(old));
+            certificates.retain(|line| !matches!(line, Revocation::Fingerprint(_)));
+        }
+        Ok(Inheritance { keys, certificates })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.certificates.is_empty()
+    }
 }
 
 impl ClusterKeys {
@@ -79,6 +130,22 @@ impl ClusterKeys {
 }
 
 impl Issuer {
+    /// Signs the revocations of `inheritance` that the bundle lacks.
+    pub(crate) fn take_over(&mut self, inheritance: &Inheritance) -> Result<(), KeysError> {
+        self.inherit(&inheritance.keys)?;
+        let own = &self.keys.bundle;
+        let old = Bundle { revocations: inheritance.certificates.clone(), ..own.clone() };
+        if own.lacks_revocation_of(&old).is_some() {
+            let merged = merged_revocations(&[own, &old]);
+            self.advance(|bundle| bundle.revocations = merged)?;
+        }
+        // The plan issues no certificate for an operator who had one before these revocations.
+        if self.keys.last_certificate(OPERATOR).is_some() {
+            self.ensure_operator(SystemTime::now())?;
+        }
+        Ok(())
+    }
+
     /// Signs a bundle that revokes the fingerprints in `prints`. Skips those that are already
     /// revoked or belong to a CA of this cluster.
     pub(crate) fn inherit(&mut self, prints: &BTreeSet<String>) -> Result<(), KeysError> {

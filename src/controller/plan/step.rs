@@ -7,6 +7,7 @@ use crate::facts::found::Facts;
 use crate::facts::sidecars::Sidecar;
 use crate::host::found::FileState;
 use crate::host::sidecar::call::Setup;
+use crate::keys::inherited::Inheritance;
 use crate::paxos::members::change::RoleSet;
 use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::rights::Rights;
@@ -102,9 +103,8 @@ pub(crate) enum Action {
     SendProgram,
     /// Signs the trust bundle of this epoch, which merges the local bundle with those of the hosts.
     Merge(u64),
-    /// When a backup is restored, revokes the keys that the original cluster had revoked. Holds
-    /// their fingerprints.
-    InheritRevocations(BTreeSet<String>),
+    /// When a backup is restored, revokes what the original cluster had revoked.
+    InheritRevocations(Inheritance),
     /// Creates each node's key on its host, and certifies these keys.
     Certify,
     /// Makes or renews the operator's key and certificate.

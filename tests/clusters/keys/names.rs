@@ -6,7 +6,7 @@ use crate::coordination::{one_node, sh};
 use crate::{exit, permit};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use support::{Cluster, CommandOutput, run};
+use support::{CLUSTER, Cluster, CommandOutput, run};
 
 /// Runs `paxos-ctl` with the keys directory `keys`. In `line`, `@` stands for the cluster's
 /// directory.
@@ -157,4 +157,38 @@ fn a_folder_keeps_its_settings_and_overwrites_nothing_foreign() {
     assert_eq!(put(&cluster, "own", "k"), 0);
     ctl(&cluster, "keys", "keys renew --write-to eve=@sent").expect(0);
     assert!(cluster.path("sent/eve-cert.pub").exists() && !cluster.path("sent/eve").exists());
+}
+
+#[test]
+fn a_resumed_restore_with_the_same_cas_keeps_names_and_serials_revoked() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    sh(&cluster, "mkdir -m 700 cas && cp -p keys/root keys/*-authority cas").expect(0);
+    // Their own keys stay valid, so only the name or the serial is revoked.
+    for name in ["by-name", "by-serial", "narrowed"] {
+        let script =
+            format!("mkdir -m 700 {name} && ssh-keygen -qt ed25519 -N '' -f {name}/{name}");
+        sh(&cluster, &script).expect(0);
+        let files = format!("--public-key @{name}/{name}.pub --write-to @{name}");
+        ctl(&cluster, "keys", &format!("keys issue {name} --role admin {files}")).expect(0);
+    }
+    cluster.keys(&["revoke", "by-name"]).expect(0);
+    ctl(&cluster, "keys", "keys revoke @by-serial/by-serial-cert.pub").expect(0);
+    ctl(&cluster, "keys", "keys issue narrowed --role write --write-to @narrowed --yes").expect(0);
+    // The second round restores a backup of the restored cluster.
+    for _ in 0..2 {
+        ctl(&cluster, "keys", "backup @backup").expect(0);
+        cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
+        sh(&cluster, "rm -rf keys && cp -a cas keys").expect(0);
+        // This directory makes the restore fail before the node starts.
+        let obstacle = cluster.directory("node1").join("restore.snapshot");
+        fs::create_dir_all(obstacle.join("in-the-way")).unwrap();
+        let output = ctl(&cluster, "keys", "restore @backup --yes").expect(1).output();
+        assert!(output.contains("every certificate issued for by-name"), "{output}");
+        fs::remove_dir_all(obstacle).unwrap();
+        ctl(&cluster, "keys", "resume --yes").expect(0);
+        assert_eq!(put(&cluster, "narrowed", "k"), 0);
+        assert_eq!(put(&cluster, "by-name", "k"), exit::SSH_FAILED);
+        assert_eq!(put(&cluster, "by-serial", "k"), exit::SSH_FAILED);
+    }
 }

@@ -206,10 +206,12 @@ impl<'a> Deployer<'a> {
         if self.facts.reported.is_some() {
             self.remember_members()?;
         }
-        if steps
-            .iter()
-            .any(|it| matches!(it.action, Action::Merge(_) | Action::InheritRevocations(_)))
-        {
+        // A restore that is resumed has no step for the revocations that it has already inherited.
+        let is_restored = self.state.as_ref().is_some_and(|state| state.backup.is_some());
+        let is_new = is_restored || self.facts.state.is_none();
+        let has_revocations = !self.issuer.keys().trust_bundle().revocations.is_empty();
+        let merges = steps.iter().any(|it| matches!(it.action, Action::Merge(_)));
+        if merges || (is_new && has_revocations) {
             self.publish_bundle(on_step)?;
         }
         record_directories(self.cluster);
@@ -255,7 +257,7 @@ impl<'a> Deployer<'a> {
                 });
             }
             Action::Merge(_) => self.issuer.merge()?,
-            Action::InheritRevocations(prints) => self.issuer.inherit(prints)?,
+            Action::InheritRevocations(revoked) => self.issuer.take_over(revoked)?,
             Action::Certify => {
                 self.revoke_lost_keys(&nodes, on_step)?;
                 outcomes = self.certify(&nodes)?;

@@ -11,13 +11,14 @@ use crate::cli::backups::read::{CheckedFile, check};
 use crate::cli::backups::schedules::Schedule;
 use crate::cli::backups::write::{Destination, is_folder};
 use crate::cli::keys::renew::print_or_install;
+use crate::cli::keys::revoke::revocation_text;
 use crate::cli::{exit, output};
 use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
 use crate::facts::gather::gather;
 use crate::facts::state::{Backup, UNPACKED_BACKUP};
 use crate::keys::default_directory;
-use crate::keys::inherited::{revoked_in_backup, revoked_in_folder};
+use crate::keys::inherited::{Inheritance, bundles_in_backup, bundles_in_folder};
 use crate::plan::planner::plan;
 use crate::plan::step::{Action, Plan};
 use crate::tools::backup::{confirm_at, save_to};
@@ -26,6 +27,7 @@ use crate::wire::show::table::mebibytes;
 use crate::wire::words::request::{Consistency, Format};
 use clap::Args;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Seek};
 use std::os::unix::fs::DirBuilderExt;
@@ -224,7 +226,7 @@ pub(super) fn restore(
     }
     let (mut plan, facts) = plan_restore(cluster, given, is_dry_run)?;
     plan.notes.extend(memory_warning(&checked, restore::planned_limit(cluster)));
-    inherit_revocations(cluster, given, &checked, &mut plan);
+    inherit_revocations(cluster, given, &checked, &mut plan)?;
     let plan = &plan;
     let heading = format!(
         "a new cluster from {}: {} keys, revision {stored}, taken {}\n",
@@ -257,18 +259,18 @@ pub(super) fn restore(
     Ok(reply)
 }
 
-/// Adds the step that revokes the keys which the backup's cluster had revoked.
+/// Adds the step that revokes what the backup's cluster had revoked.
 fn inherit_revocations(
     cluster: &Cluster,
     given: Invocation<'_>,
     backup: &CheckedFile,
     plan: &mut Plan,
-) {
+) -> Result<(), Failure> {
     if plan.steps.iter().all(|step| step.action != Action::Form) {
-        return;
+        return Ok(());
     }
     // `chains` counts the unrelated root keys that have signed the backup's trust bundles.
-    let (mut revoked, chains) = revoked_in_backup(backup.cluster, &backup.bundles);
+    let (mut bundles, chains) = bundles_in_backup(backup.cluster, &backup.bundles);
     if chains > 1 {
         let warning = "warning: unrelated root keys have signed the backup's trust bundles, so a \
             compromised node may have forged some of its revocations";
@@ -277,17 +279,22 @@ fn inherit_revocations(
     // The old cluster's keys directory may still exist next to this one, and know more revocations.
     let usual = default_directory(&cluster.file, &cluster.topology.cluster);
     for folder in [&cluster.keys_dir, &usual].into_iter().filter_map(|it| it.parent()) {
-        revoked.extend(revoked_in_folder(backup.cluster, folder));
+        bundles.extend(bundles_in_folder(backup.cluster, folder));
     }
+    let revoked = Inheritance::of(&bundles, &cluster.keys_dir)?;
     let proof = "The backup is the only proof of what was revoked, unless the old keys directory \
         still exists. Later revocations are unknown, so repeat them";
     if !revoked.is_empty() {
-        let listed: String = revoked.iter().map(|print| format!("\n  {print}")).collect();
-        plan.notes.push(format!("the keys below stay revoked. {proof}.{listed}"));
+        let certificates = revoked.certificates.iter().map(revocation_text);
+        let lines: BTreeSet<String> = revoked.keys.iter().cloned().chain(certificates).collect();
+        let listed: String = lines.iter().map(|line| format!("\n  {line}")).collect();
+        let what = if revoked.certificates.is_empty() { "keys" } else { "certificates and keys" };
+        plan.notes.push(format!("the {what} below stay revoked. {proof}.{listed}"));
         plan.insert_early(Action::InheritRevocations(revoked).into());
     } else if !given.desired.people.is_empty() || !given.desired.logins.user_cas.is_empty() {
         plan.notes.push(format!("no key was revoked before this backup. {proof}"));
     }
+    Ok(())
 }
 
 /// Returns a warning if the backup's data would use more than 90% of the store's memory limit.

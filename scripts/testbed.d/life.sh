@@ -162,9 +162,9 @@ last_run() {
 # rotates: one authority after the other is replaced. Whoever has copies of keys is given the new
 # files while both are believed.
 rotates() {
-    local role
-    for role in host peer operator; do
-        expect 0 ctl keys rotate --ca "$role" --until switched
+    local stage
+    for stage in host:learned peer:switched operator:switched; do
+        expect 0 ctl keys rotate --ca "${stage%:*}" --until "${stage#*:}"
         clients_get known_hosts people/operator-cert.pub
         expect 0 ctl keys resume
         expect 3 ctl keys rollback

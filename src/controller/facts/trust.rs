@@ -12,7 +12,6 @@ use crate::host::error::HostError;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths, Wanted, names};
 use crate::keys::issued::IssuedState;
-use crate::keys::merge::Conflict;
 use crate::keys::newer::{Newer, bundles_in, text_in};
 use crate::keys::people::new_key_note;
 use crate::keys::{ClusterKeys, OPERATOR};
@@ -26,6 +25,11 @@ use std::time::SystemTime;
 
 /// The hint for a copy of the keys directory that cannot catch up.
 pub(crate) const NEWEST_COPY: &str = "use the newest copy of the keys directory (--keys-dir)";
+
+/// Returns the hint for a copy of the keys directory that lacks a key or is in conflict.
+pub(crate) fn newest_copy_or_repair() -> String {
+    ctl_hint!("{NEWEST_COPY}, or restore trust with the current root key: {}", "keys repair")
+}
 
 /// The hint for a cluster that exists without a keys directory.
 pub(crate) const IF_KEYS_ARE_LOST: &str =
@@ -129,39 +133,20 @@ pub(crate) fn other_cluster(keys: &ClusterKeys, nodes: &str, id: u128) -> Failur
 pub(crate) enum Stuck {
     /// Most hosts have an unknown root key. This names one of their nodes.
     UnknownRoot(String),
-    /// The local trust bundle and those of the hosts cannot be merged.
-    Conflict(Conflict),
+    /// The local trust bundle and those of the hosts have CAs for this role that cannot be merged.
+    Conflict(CaRole),
 }
 
 impl Stuck {
     pub(crate) fn to_failure(&self) -> Failure {
-        let (message, hint) = match self {
-            Stuck::UnknownRoot(node) => {
-                (format!("{node}: {}", Newer::Root), NEWEST_COPY.to_owned())
+        let why = match self {
+            Stuck::UnknownRoot(node) => format!("{node}: {}", Newer::Root),
+            Stuck::Conflict(role) => {
+                format!("this keys directory and the hosts disagree about the {role} CA")
             }
-            Stuck::Conflict(
-                Conflict::OnlyOnHosts(role, print) | Conflict::OnlyLocal(role, print),
-            ) => (
-                format!(
-                    "this keys directory and the hosts disagree about the {role} CA {print}, which \
-                     is from another copy"
-                ),
-                ctl_hint!(
-                    "with the copy that has that CA, run {}; then copy it here. If no copy has it, \
-                     {NEWEST_COPY}",
-                    "keys resume"
-                ),
-            ),
-            Stuck::Conflict(Conflict::NoCa(CaRole::Root, _)) => (
-                "two copies of the keys directory have revoked each other's root key".to_owned(),
-                NEWEST_COPY.to_owned(),
-            ),
-            Stuck::Conflict(Conflict::NoCa(role, _)) => (
-                format!("two copies of the keys directory have revoked each other's {role} CA"),
-                ctl_hint!("create a new one: {}", "keys rotate --ca {role}"),
-            ),
         };
-        Failure::new(Code::BadSettings, format!("{message}; nothing was signed"), hint)
+        let message = format!("{why}; nothing was signed");
+        Failure::new(Code::BadSettings, message, newest_copy_or_repair())
     }
 }
 
@@ -181,6 +166,18 @@ pub(crate) struct CatchUp {
     pub(crate) notes: Vec<String>,
 }
 
+/// Returns the signed bundles of each host, including the one that `from_log` has for its node.
+pub(crate) fn offered_bundles<'a>(
+    hosts: &Hosts<'a>,
+    from_log: &'a BTreeMap<String, String>,
+) -> Vec<BTreeSet<&'a str>> {
+    let offered = hosts.iter().map(|&(node, found)| {
+        let logged = from_log.get(&node.name).map(String::as_str);
+        bundles_in(found).into_iter().chain(logged).collect()
+    });
+    offered.collect()
+}
+
 /// Computes the result of catching up with the hosts, without writing anything. `from_log` maps
 /// each node to the bundle that it has found in the replicated log and refused.
 pub(crate) fn compare(
@@ -191,13 +188,7 @@ pub(crate) fn compare(
     let strangers = must_be_one_cluster(keys, hosts)?;
     let mut ours = hosts.to_vec();
     ours.retain(|(node, _)| !strangers.contains_key(&node.name));
-    let offered = |(node, found): &(&NodeSpec, &'_ HostState)| -> BTreeSet<String> {
-        let logged = from_log.get(&node.name).map(String::as_str);
-        bundles_in(found).into_iter().chain(logged).map(str::to_owned).collect()
-    };
-    let owned: Vec<BTreeSet<String>> = ours.iter().map(offered).collect();
-    let texts: Vec<BTreeSet<&str>> =
-        owned.iter().map(|texts| texts.iter().map(String::as_str).collect()).collect();
+    let texts = offered_bundles(&ours, from_log);
     // `texts` has the bundles of each host, and `verified` those with a valid signature.
     let verified = keys.verify_all(&texts);
     let has_no_root = verified.is_none();
@@ -208,17 +199,19 @@ pub(crate) fn compare(
             && texts.iter().any(|it| !verified.contains_key(it))
         {
             let name = &node.name;
-            notes.push(format!(
-                "a trust bundle on {name} is ignored: no current root key signed it"
+            notes.push(ctl_hint!(
+                "a trust bundle on {name} is ignored: no current root key signed it; if that node \
+                 refuses newer bundles, run: {}",
+                "keys repair"
             ));
         }
     }
     let unknown = ours.iter().filter(|(_, it)| Identity::of(keys, it) == Identity::UnknownRoot);
     let unknown: Vec<&String> = unknown.map(|(node, _)| &node.name).collect();
     let result = if has_no_root {
-        Err(Stuck::Conflict(Conflict::NoCa(CaRole::Root, Box::new(keys.trust_bundle().clone()))))
+        Err(Stuck::Conflict(CaRole::Root))
     } else {
-        keys.caught_up(&texts, &verified)?.map_err(Stuck::Conflict)
+        keys.caught_up(&verified)?.map_err(|conflict| Stuck::Conflict(conflict.role))
     };
     // A host with an unknown root key may be the only sign that the local root key was retired.
     // Someone who stole that key could sign a bundle with any CAs. So if there is such a host, a

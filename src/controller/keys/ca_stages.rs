@@ -4,22 +4,26 @@
 //! the nodes accept and which CA signs; the names of the key files do not.
 //!
 //! Throughout a rotation, the new key is stored next to the old key as `ROLE-authority.new` (or
-//! `root.new`). The rotation is unfinished for as long as the matching `.new.pub` file exists.
+//! `root.new`). The rotation is unfinished for as long as the matching `.new.pub` file exists and
+//! the bundle lists or revokes that key. Otherwise the key is waiting for the next rotation.
 //! Switching to the new CA for signing changes only the bundle, and renames no file. A crash during
 //! the switch therefore cannot lose either key.
 //!
 //! A key must never be deleted while the bundle lists it.
 
-use super::files::{exists, read_public, write_text};
+use super::files::{exists, read_key, read_public, write_text};
 use super::issuer::{Issuer, ca_file};
+use super::supplied::{is_supplied, set_aside};
 use super::{ClusterKeys, KeysError};
-use crate::host::unless_missing;
 use crate::transport::pki::bundle::{Ca, CaRole, CaStage};
 use crate::transport::pki::certify::{self, PublicKey};
 use crate::transport::pki::identity;
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::fs::{self, File};
-use std::path::Path;
+
+/// The file with the new CA's public key, once the rotation has listed the users whom its next
+/// stage locks out.
+pub(crate) const PAUSED: &str = "paused";
 
 /// The stage of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +63,7 @@ impl ClusterKeys {
     /// Returns the rotation stage of the `role` CA.
     pub(crate) fn phase(&self, role: CaRole) -> Result<Phase, KeysError> {
         let at = |stage| self.at(role, stage).is_some();
-        let new = read_public(&self.directory, &new_ca_file(role))?;
+        let new = read_public(&self.directory, &new_ca_file(role))?.filter(|it| self.has_used(it));
         let is_signing = |new: &PublicKey| Ok(new.key_data() == self.signing_key(role)?.key_data());
         // `new` is the new CA's key while a rotation is unfinished, and `signs` is true if that key
         // is the current signer.
@@ -72,6 +76,18 @@ impl ClusterKeys {
             (false, false, Some(_)) if signs => Phase::DroppingOld,
             (false, false, Some(_)) => Phase::DroppingNew,
         })
+    }
+
+    /// Returns whether the bundle lists or revokes the key.
+    pub(super) fn has_used(&self, key: &PublicKey) -> bool {
+        self.role_of(&certify::print(key)).is_some() || self.revokes(key)
+    }
+
+    /// Returns whether the unfinished rotation has listed the users who need new files.
+    pub(crate) fn has_paused(&self, role: CaRole) -> Result<bool, KeysError> {
+        let paused = read_key(&self.directory.join(PAUSED))?;
+        let new = read_public(&self.directory, &new_ca_file(role))?;
+        Ok(paused.zip(new).is_some_and(|(paused, new)| paused.key_data() == new.key_data()))
     }
 
     /// Returns the CA that is being rotated, if any, and its stage.
@@ -149,7 +165,11 @@ impl ClusterKeys {
 /// Replaces the stage of every CA of `role` with the result of the function `stage`. If the result
 /// is `None`, removes the CA and revokes its key, so that no outdated copy of the keys directory
 /// can bring it back.
-fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<CaStage>) {
+pub(super) fn restage(
+    bundle: &mut Bundle,
+    role: CaRole,
+    stage: impl Fn(CaStage) -> Option<CaStage>,
+) {
     bundle.ca_keys.retain_mut(|ca| {
         if ca.role != role {
             return true;
@@ -166,7 +186,6 @@ fn restage(bundle: &mut Bundle, role: CaRole, stage: impl Fn(CaStage) -> Option<
 impl Issuer {
     /// Creates the new CA, and signs a bundle that trusts it without making it the signer.
     pub fn begin_rotation(&mut self, role: CaRole) -> Result<(), KeysError> {
-        self.signers.must_not_expose_successor(role, self.keys.signing_key(role)?)?;
         let key = self.create_successor(role)?;
         let root = self.keys.root().clone();
         self.advance(|bundle| {
@@ -179,44 +198,34 @@ impl Issuer {
         })
     }
 
-    /// Returns the roles whose CA another copy of the keys directory has replaced, and whose new
-    /// private key is not available here.
-    pub(crate) fn replaced_elsewhere(&self) -> Result<Vec<CaRole>, KeysError> {
-        let mut roles = Vec::new();
-        for role in [CaRole::Host, CaRole::Peer, CaRole::Operator] {
-            let own = read_public(&self.keys.directory, &ca_file(role))?;
-            let signer = self.keys.signing_key(role)?;
-            let is_replaced = own.is_some_and(|own| own.key_data() != signer.key_data());
-            roles.extend((is_replaced && self.signers.find(role, signer).is_err()).then_some(role));
-        }
-        Ok(roles)
-    }
-
-    /// Creates a new CA for each of `roles`, whose CAs are all revoked in the bundle `merged`, and
-    /// signs that bundle. Unlike in a rotation, each new CA becomes the signer immediately.
-    pub(crate) fn replace_revoked_cas(
-        &mut self,
-        roles: &[CaRole],
-        mut merged: Bundle,
-    ) -> Result<(), KeysError> {
-        for role in roles.iter().copied() {
-            let revoked = self.keys.directory.join(new_ca_file(role));
-            unless_missing(fs::remove_file(&revoked))
-                .map_err(KeysError::file("remove", &revoked))?;
-            let key = self.create_successor(role)?;
-            merged.ca_keys.push(Ca { role, stage: CaStage::Current, key });
-        }
-        self.keys = self.keys.with_bundle(merged, None);
-        self.sign_merge()
-    }
-
-    fn create_successor(&self, role: CaRole) -> Result<PublicKey, KeysError> {
+    /// Returns the key that the operator has supplied as the role's next key, or generates one.
+    pub(super) fn create_successor(&self, role: CaRole) -> Result<PublicKey, KeysError> {
+        let (directory, name) = (&self.keys.directory, new_ca_file(role));
         let comment = certify::ca_comment(role, &self.keys.bundle.cluster);
-        let key = self.signers.successor(role, &comment, self.keys.signing_key(role)?)?;
-        let name = new_ca_file(role);
-        self.must_not_be_revoked(&name, &key, "delete that file, and repeat the command")?;
-        write_text(&self.keys.directory.join(format!("{name}.pub")), &certify::public_line(&key))?;
+        let private = directory.join(&name);
+        let key = match read_public(directory, &name)? {
+            // The operator has supplied a key that is only in an ssh-agent.
+            Some(key) if !exists(&private)? && is_supplied(&private, &comment) => {
+                self.signers.find(role, &key)?;
+                key
+            }
+            _ => {
+                let own = read_public(directory, &ca_file(role))?;
+                let replaces = Vec::from_iter(self.keys.bundle.ca_keys(role).chain(&own));
+                self.signers.successor(role, &comment, &replaces)?
+            }
+        };
+        self.must_not_be_revoked(&name, &key, "move that file away, and repeat the command")?;
+        write_text(&directory.join(format!("{name}.pub")), &certify::public_line(&key))?;
         Ok(key)
+    }
+
+    /// Records that the rotation has listed the users who need new files.
+    pub(crate) fn record_pause(&self, role: CaRole) -> Result<(), KeysError> {
+        let Some(new) = read_public(&self.keys.directory, &new_ca_file(role))? else {
+            return Ok(());
+        };
+        write_text(&self.keys.directory.join(PAUSED), &certify::public_line(&new))
     }
 
     /// Makes the new CA the signer. Fails if its private key cannot be found.
@@ -224,7 +233,7 @@ impl Issuer {
         self.must_be_able_to_sign(role, CaStage::Next)?;
         // The operator may have added a passphrase to the old key after the new key was created. If
         // so, encrypt the new key with the same passphrase.
-        self.signers.protect_successor(role, self.keys.signing_key(role)?)?;
+        self.signers.protect_successor(role)?;
         self.advance(|bundle| {
             restage(bundle, role, |stage| match stage {
                 CaStage::Next => Some(CaStage::Current),
@@ -272,39 +281,64 @@ impl Issuer {
     /// been removed from the bundle.
     pub(crate) fn settle(&self, role: CaRole) -> Result<(), KeysError> {
         let directory = &self.keys.directory;
-        let phase = self.keys.phase(role)?;
+        let signer = self.keys.signing_key(role)?;
+        let is_signer = |key: &PublicKey| key.key_data() == signer.key_data();
         let (old, new) = (ca_file(role), new_ca_file(role));
-        if phase == Phase::DroppingOld && !exists(&directory.join(&new))? {
-            // There is no `.new` private key file for the loop below to rename over the old private
-            // key, so delete the old key explicitly. The file is missing if the new key is stored
-            // elsewhere, such as in an ssh-agent, or if an interrupted command has already renamed
-            // it. In the second case, this call does nothing.
-            self.delete_retired_key(role, &directory.join(&old))?;
+        let promote = |suffix: &str| {
+            let [old, new] = [&old, &new].map(|name| directory.join(format!("{name}{suffix}")));
+            fs::rename(&new, old).map_err(KeysError::file("move", &new))
+        };
+        // Either private key file may be missing, because the key is in an ssh-agent or because an
+        // interrupted command has already moved it.
+        if self.key_in(&new).is_some_and(|key| is_signer(&key)) {
+            self.discard(role, &old)?;
+            promote("")?;
+        } else if self.key_in(&old).is_some_and(|key| !is_signer(&key)) {
+            self.discard(role, &old)?;
         }
         // Handle the `.pub` file last, because it marks the rotation as unfinished.
-        for end in ["", ".pub"] {
-            let [old, new] = [&old, &new].map(|name| directory.join(format!("{name}{end}")));
-            let moved = match phase {
-                Phase::DroppingOld => fs::rename(&new, &old),
-                Phase::DroppingNew => fs::remove_file(&new),
-                _ => return Ok(()),
-            };
-            unless_missing(moved).map_err(KeysError::file("move or remove", &new))?;
+        if read_public(directory, &new)?.is_some_and(|key| is_signer(&key)) {
+            promote(".pub")?;
+        } else if read_public(directory, &old)?.is_none_or(|key| !is_signer(&key)) {
+            write_text(&directory.join(format!("{old}.pub")), &certify::public_line(signer))?;
         }
+        self.discard_used_successor(role)?;
         let synced = File::open(directory).and_then(|directory| directory.sync_all());
         synced.map_err(KeysError::file("flush", directory))
     }
 
-    /// Deletes the private key at `path`, unless it is the current signing key.
-    fn delete_retired_key(&self, role: CaRole, path: &Path) -> Result<(), KeysError> {
-        if !exists(path)? {
-            return Ok(());
+    /// Removes the role's `.new` files, unless they hold a key that has not been used yet.
+    pub(super) fn discard_used_successor(&self, role: CaRole) -> Result<(), KeysError> {
+        let name = new_ca_file(role);
+        if self.key_in(&name).is_some_and(|key| self.keys.has_used(&key)) {
+            self.discard(role, &name)?;
         }
-        let key = certify::load_key_file(path)?;
-        if key.public_key().key_data() == self.keys.signing_key(role)?.key_data() {
-            return Ok(());
+        if read_public(&self.keys.directory, &name)?.is_some_and(|key| self.keys.has_used(&key)) {
+            let path = self.keys.directory.join(format!("{name}.pub"));
+            fs::remove_file(&path).map_err(KeysError::file("remove", &path))?;
         }
-        fs::remove_file(path).map_err(KeysError::file("remove", path))
+        Ok(())
+    }
+
+    /// Returns the public half of the private key file `name`, if that file is readable.
+    fn key_in(&self, name: &str) -> Option<PublicKey> {
+        let key = certify::load_key_file(&self.keys.directory.join(name)).ok()?;
+        Some(key.public_key().clone())
+    }
+
+    /// Deletes the private key file `name` if `paxos-ctl` generated the key and has revoked it. Any
+    /// other file is only renamed, because it may be the only copy of a key that is still needed.
+    fn discard(&self, role: CaRole, name: &str) -> Result<(), KeysError> {
+        let path = self.keys.directory.join(name);
+        let is_revoked = self.key_in(name).is_some_and(|key| self.keys.revokes(&key));
+        let generated = certify::ca_comment(role, &self.keys.bundle.cluster);
+        if is_revoked && !is_supplied(&path, &generated) {
+            fs::remove_file(&path).map_err(KeysError::file("remove", &path))
+        } else if exists(&path)? {
+            set_aside(std::slice::from_ref(&path)).map_err(KeysError::file("rename", &path))
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -411,7 +445,7 @@ mod tests {
         fs::rename(file("root"), file("aside")).unwrap();
         assert!(stages.begin_rotation(role).is_err());
         drop(stages);
-        assert_eq!(issuer(folder.path()).keys().phase(role).unwrap(), Phase::DroppingNew);
+        assert_eq!(issuer(folder.path()).keys().phase(role).unwrap(), Phase::Settled);
     }
 
     #[test]

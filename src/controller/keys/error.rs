@@ -12,6 +12,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+/// The hint for a CA's private key that is missing.
+const FIND_KEY: &str = "put it back for this command, or add it to an ssh-agent (ssh-add, \
+    SSH_AUTH_SOCK); if another operator has replaced that key, copy it from their keys directory";
+
 /// Why keys could not be read or made.
 #[derive(Debug, thiserror::Error)]
 #[expect(missing_docs, reason = "each error message explains its variant")]
@@ -102,16 +106,15 @@ impl Advise for KeysError {
                 "move the keys to a path without quotation marks, backslashes, dollar signs and \
                  control characters"
             }
+            Self::NoSigner { role: CaRole::Root, .. } => FIND_KEY,
             Self::NoSigner { .. } => {
-                "put it back for this command, or add it to an ssh-agent (ssh-add, SSH_AUTH_SOCK); \
-                 if another operator has replaced that key, copy it from their keys directory"
+                &ctl_hint!("{FIND_KEY}; if it is lost, replace it: {}", "keys repair")
             }
             Self::NeedsSuccessor { path, .. } => {
                 let path = shell_words::quote(&path.to_string_lossy()).into_owned();
-                // The `.pub` file would mark a rotation as unfinished.
                 &format!(
                     "create the new key with a passphrase, and repeat the command: ssh-keygen -t \
-                     ed25519 -f {path} && rm {path}.pub && ssh-add {path}"
+                     ed25519 -f {path} && ssh-add {path}"
                 )
             }
             Self::Interrupted => "run the same command again",

@@ -3,12 +3,11 @@
 //! "This copy" is the local one, and a bundle's *epoch* is its version number. This module does no
 //! I/O, and expects bundles whose signatures have been verified.
 //!
-//! Revocations are merged by union. A union of the CAs could bring back a removed CA, because
-//! release 0.5.0 removed CAs without revoking them. So for each role, one bundle's list of CAs
-//! wins. This is the hosts' highest-epoch bundle that lists no revoked or removed CA, unless this
-//! copy has changed its own list at a later epoch.
+//! Revocations are merged by union. For each role, one bundle's list of CAs wins: the hosts'
+//! highest-epoch bundle that lists no revoked CA, unless this copy has changed its own list at a
+//! later epoch.
 
-use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
+use crate::transport::pki::bundle::{Ca, CaRole, fingerprint};
 use crate::transport::pki::revocations::merged_revocations;
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -18,22 +17,16 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 pub(crate) struct OwnHistory {
     /// For each epoch whose bundle this copy signed for a revocation, one of the added lines.
     pub(super) revocations: BTreeMap<u64, String>,
-    /// The CAs that have signed certificates in this copy.
-    pub(super) signers: BTreeSet<String>,
     /// The CAs that unfinished rotations of this copy have created.
     pub(super) created: BTreeSet<String>,
 }
 
-/// Why a copy of the keys directory cannot catch up.
+/// No bundle has a list of CAs for `role` that this copy can use without breaking connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Conflict {
-    /// Every CA of the role is revoked. The bundle is the merge, without a CA for that role.
-    NoCa(CaRole, Box<Bundle>),
-    /// Most hosts use a CA that this copy has never seen, but their bundle does not prove that the
-    /// CA is newer than the local one. The string is its fingerprint.
-    OnlyOnHosts(CaRole, String),
-    /// Only the local bundle lists the CA with this fingerprint, and this copy did not create it.
-    OnlyLocal(CaRole, String),
+pub(crate) struct Conflict {
+    pub(crate) role: CaRole,
+    /// The merge, with only the unrevoked local CAs for the roles in conflict.
+    pub(super) merged: Box<Bundle>,
 }
 
 fn cas_of(bundle: &Bundle, role: CaRole) -> Vec<&Ca> {
@@ -44,12 +37,11 @@ fn prints(cas: &[&Ca]) -> BTreeSet<String> {
     cas.iter().map(|ca| fingerprint(&ca.key)).collect()
 }
 
-/// The inputs for choosing the CAs. `hosts` has the bundles of each host, and `revoked` has the
-/// revocations of all bundles.
+/// The inputs for choosing the CAs. `revoked` has the revocations of all bundles.
 struct Merge<'a> {
     local: &'a Bundle,
     history: &'a OwnHistory,
-    hosts: &'a [Vec<Bundle>],
+    hosts: &'a [&'a Bundle],
     revoked: HashSet<&'a Revocation>,
     /// The epoch since which the local bundle has listed the same CAs. Revocations that were signed
     /// offline raise the epoch, but do not make the list any newer.
@@ -63,71 +55,42 @@ impl<'a> Merge<'a> {
 
     /// Returns whether a host's bundle may supply the CAs for `role`.
     fn is_candidate(&self, bundle: &Bundle, role: CaRole) -> bool {
-        let (theirs, ours) = (cas_of(bundle, role), cas_of(self.local, role));
-        let listed_here = prints(&ours);
-        // A CA that has signed here, but is missing from the local bundle, has been removed.
-        let was_dropped =
-            |print| self.history.signers.contains(print) && !listed_here.contains(print);
+        let theirs = cas_of(bundle, role);
         // A bundle that this copy signed for a revocation only repeats the local list of CAs.
-        let own_line = self.history.revocations.get(&bundle.epoch).filter(|_| theirs == ours);
-        let is_own =
-            own_line.is_some_and(|own| bundle.revocations.iter().any(|it| it.to_string() == *own));
-        let listed = prints(&theirs);
-        !is_own
-            && !listed.is_empty()
-            && !listed.iter().any(|it| self.is_revoked(it) || was_dropped(it))
+        let is_own = theirs == cas_of(self.local, role)
+            && (self.history.revocations.get(&bundle.epoch))
+                .is_some_and(|own| bundle.revocations.iter().any(|it| it.to_string() == *own));
+        !is_own && !theirs.is_empty() && !prints(&theirs).iter().any(|it| self.is_revoked(it))
     }
 
-    /// Chooses the CAs of a role. The list is empty if all known lists have a revoked CA.
-    fn choose(&self, role: CaRole) -> Result<Vec<&'a Ca>, Conflict> {
-        let candidates = self.hosts.iter().flatten().filter(|it| self.is_candidate(it, role));
+    /// Chooses the CAs of a role. Returns `None` at a conflict.
+    fn choose(&self, role: CaRole) -> Option<Vec<&'a Ca>> {
+        let candidates = self.hosts.iter().copied().filter(|it| self.is_candidate(it, role));
         let highest = candidates.max_by_key(|it| (it.epoch, prints(&cas_of(it, role))));
-        let (ours, theirs) = (cas_of(self.local, role), highest.map(|it| cas_of(it, role)));
+        let ours = cas_of(self.local, role);
         if prints(&ours).iter().any(|print| self.is_revoked(print)) {
-            return Ok(theirs.unwrap_or_default());
+            return highest.map(|it| cas_of(it, role));
         }
-        let is_later = highest.is_some_and(|it| it.epoch >= self.cas_since);
-        // Unless the hosts have a different list that is at least as new, keep the local list. But
-        // first check that neither side has a CA that cannot be accounted for.
-        let Some(theirs) = theirs.filter(|theirs| is_later && *theirs != ours) else {
-            let conflict = self.unknown_signer(role).or(highest.and(self.local_ca(role)));
-            return conflict.map_or(Ok(ours), Err);
-        };
-        // Keep the local list if it only adds the new CA of a rotation that this copy has begun.
+        let Some(highest) = highest else { return Some(ours) };
+        let theirs = cas_of(highest, role);
         let inherited = &prints(&ours) - &self.history.created;
-        Ok(if ours.len() > theirs.len() && inherited == prints(&theirs) { ours } else { theirs })
-    }
-
-    /// Finds a CA that only the local bundle lists, and that this copy did not create. This copy
-    /// may have adopted it from a bundle that was signed with a stolen root key, before it learned
-    /// that the key was retired.
-    fn local_ca(&self, role: CaRole) -> Option<Conflict> {
-        let on_hosts = Vec::from_iter(self.hosts.iter().flatten().flat_map(|it| cas_of(it, role)));
-        let only_here = &prints(&cas_of(self.local, role)) - &prints(&on_hosts);
-        let print = only_here.difference(&self.history.created).next()?;
-        Some(Conflict::OnlyLocal(role, print.clone()))
-    }
-
-    /// Finds a signing CA that most hosts list and the local bundle does not. A minority proves
-    /// nothing, because a compromised host can present any bundle that was ever signed.
-    fn unknown_signer(&self, role: CaRole) -> Option<Conflict> {
-        let (ours, mut counts) = (prints(&cas_of(self.local, role)), BTreeMap::new());
-        for bundles in self.hosts {
-            let newest = bundles.iter().max_by_key(|it| it.epoch);
-            let newest = newest.filter(|it| self.is_candidate(it, role));
-            let cas = newest.into_iter().flat_map(|it| cas_of(it, role));
-            for ca in cas.filter(|ca| ca.stage == CaStage::Current) {
-                *counts.entry(fingerprint(&ca.key)).or_insert(0) += 1;
-            }
+        if highest.epoch >= self.cas_since {
+            // Keep the local list if it only adds the new CA of this copy's rotation.
+            let only_adds = ours.len() > theirs.len() && inherited == prints(&theirs);
+            return Some(if only_adds { ours } else { theirs });
         }
-        let is_unknown = |(print, count): &(String, usize)| {
-            count * 2 > self.hosts.len() && !ours.contains(print)
-        };
-        counts.into_iter().find(is_unknown).map(|(print, _)| Conflict::OnlyOnHosts(role, print))
+        if self.hosts.iter().any(|it| it.epoch > highest.epoch && cas_of(it, role) == ours) {
+            return Some(ours);
+        }
+        // The local list is newer than the hosts'. It must keep their signing CA. And it must
+        // have no CA of unknown origin, which a stolen root key may have introduced.
+        let on_hosts = Vec::from_iter(self.hosts.iter().flat_map(|it| cas_of(it, role)));
+        let signer = highest.ca_keys(role).next().map(fingerprint)?;
+        (prints(&ours).contains(&signer) && inherited.is_subset(&prints(&on_hosts))).then_some(ours)
     }
 }
 
-/// Returns the bundle to continue with. `hosts` has the bundles of each host that was reached.
+/// Returns the bundle to continue with. `hosts` has the bundles of the hosts that were reached.
 ///
 /// The result is `local` or a host's bundle, if that bundle already has all the revocations and the
 /// chosen CAs. Otherwise it is a new bundle with a higher epoch than any of them, which the caller
@@ -135,21 +98,21 @@ impl<'a> Merge<'a> {
 pub(crate) fn merge(
     local: &Bundle,
     history: &OwnHistory,
-    hosts: &[Vec<Bundle>],
+    hosts: &[&Bundle],
 ) -> Result<Bundle, Conflict> {
-    let all: Vec<&Bundle> = [local].into_iter().chain(hosts.iter().flatten()).collect();
+    let all = [&[local], hosts].concat();
     let revocations = merged_revocations(&all);
     let mut epochs = (1..=local.epoch).rev();
     let cas_since = epochs.find(|epoch| !history.revocations.contains_key(epoch)).unwrap_or(1);
     let merge = Merge { local, history, hosts, revoked: revocations.iter().collect(), cas_since };
-    // `lost` is the first role that is left without a CA.
-    let (mut ca_keys, mut lost) = (Vec::new(), None);
+    let (mut ca_keys, mut conflict) = (Vec::new(), None);
     for role in CaRole::ALL {
-        let chosen = merge.choose(role)?;
-        if chosen.is_empty() && !cas_of(local, role).is_empty() {
-            lost = lost.or(Some(role));
-        }
-        ca_keys.extend(chosen.into_iter().cloned());
+        let chosen = merge.choose(role).unwrap_or_else(|| {
+            conflict.get_or_insert(role);
+            cas_of(local, role)
+        });
+        let unrevoked = chosen.into_iter().filter(|ca| !merge.is_revoked(&fingerprint(&ca.key)));
+        ca_keys.extend(unrevoked.cloned());
     }
     // A new bundle revokes the CAs that were not chosen, so that they cannot come back.
     let listed: Vec<&Ca> = all.iter().flat_map(|it| &it.ca_keys).collect();
@@ -160,15 +123,16 @@ pub(crate) fn merge(
     let epoch = highest.epoch.saturating_add(1);
     let mut merged = Bundle { epoch, ca_keys, revocations, ..local.clone() };
     // Reuse the highest bundle if no different bundle has its epoch, and it lacks nothing.
-    if all.iter().all(|it| it.epoch < highest.epoch || *it == highest)
+    if conflict.is_none()
+        && all.iter().all(|it| it.epoch < highest.epoch || *it == highest)
         && CaRole::ALL.into_iter().all(|role| cas_of(highest, role) == cas_of(&merged, role))
         && highest.lacks_revocation_of(&merged).is_none()
     {
         return Ok(highest.clone());
     }
     merged.revocations.extend(dropped.into_iter().map(Revocation::Fingerprint));
-    match lost {
-        Some(role) => Err(Conflict::NoCa(role, Box::new(merged))),
+    match conflict {
+        Some(role) => Err(Conflict { role, merged: Box::new(merged) }),
         None => Ok(merged),
     }
 }
@@ -177,6 +141,7 @@ pub(crate) fn merge(
 mod tests {
     use super::*;
     use crate::paxos::ballot::ClusterId;
+    use crate::transport::pki::bundle::CaStage;
     use crate::transport::pki::certify::{self, PublicKey};
     use crate::transport::pki::revoked_names::RevokedName;
     use rand::rngs::StdRng;
@@ -238,7 +203,7 @@ mod tests {
         }
 
         fn catch_up(&mut self, other: &Bundle) {
-            self.bundle = merge(&self.bundle, &self.history, &[vec![other.clone()]]).unwrap();
+            self.bundle = merge(&self.bundle, &self.history, &[other]).unwrap();
         }
     }
 
@@ -300,7 +265,7 @@ mod tests {
     fn a_merge_restores_no_certificate_and_nodes_accept_it() {
         for seed in 0..SEEDS {
             let (copies, issued) = diverge(&mut StdRng::seed_from_u64(seed));
-            let hosts = Vec::from_iter(copies[1..].iter().map(|it| vec![it.bundle.clone()]));
+            let hosts = Vec::from_iter(copies[1..].iter().map(|it| &it.bundle));
             let merged = merge(&copies[0].bundle, &copies[0].history, &hosts).unwrap();
             let (_, revoked) = effect(&merged, &issued);
             for Directory { bundle, .. } in &copies {
@@ -321,12 +286,12 @@ mod tests {
 
     #[test]
     fn a_ca_that_only_the_local_bundle_lists_stays_only_if_this_copy_created_it() {
-        let hosts = [vec![first_bundle()]];
-        let mut local = Directory::of(&hosts[0][0]);
+        let first = first_bundle();
+        let (hosts, mut local) = ([&first], Directory::of(&first));
         local.rotate(CaRole::Operator, false);
-        let created = &all_cas(&local.bundle) - &all_cas(&hosts[0][0]);
-        let conflict = Conflict::OnlyLocal(CaRole::Operator, created.first().unwrap().clone());
-        assert_eq!(merge(&local.bundle, &local.history, &hosts), Err(conflict));
+        let created = &all_cas(&local.bundle) - &all_cas(&first);
+        let conflict = merge(&local.bundle, &local.history, &hosts).unwrap_err();
+        assert_eq!(conflict.role, CaRole::Operator);
         local.history.created = created;
         assert_eq!(merge(&local.bundle, &local.history, &hosts), Ok(local.bundle));
     }
@@ -357,7 +322,7 @@ mod tests {
                 signed.push(local.bundle.clone());
             }
             let lie = signed.choose(random).unwrap();
-            let mut hosts = [newest, newest, lie].map(|it| vec![it.clone()]);
+            let mut hosts = [newest, newest, lie];
             let merged = merge(&local.bundle, &local.history, &hosts);
             let merged = merged.unwrap_or_else(|conflict| panic!("seed {seed}: {conflict:?}"));
             assert_eq!(all_cas(&merged), all_cas(newest), "seed {seed}");

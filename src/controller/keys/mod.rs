@@ -6,6 +6,7 @@
 //!   file.
 //! * `ROLE-authority.new`, `root.new`: the new key during a rotation. The trust bundle records
 //!   whether the old or the new key is currently used for signing.
+//! * `paused`: the new CA of a rotation that has listed the users who need new files.
 //! * `bundle`: the trust bundle for the nodes, with the cluster ID, trusted CAs and revocations.
 //! * `known_hosts`: one `@cert-authority` line per host CA.
 //! * `people/NAME`, with `NAME.pub`, `NAME-cert.pub` and `NAME.ssh_config`: a person's key,
@@ -33,6 +34,7 @@
 //! hosts, using `merge`. `inherited` keeps revocations across a restore. `supplied` recognises the
 //! operator's own keys. `files`, `lock`, `ignored` and `error` are helpers.
 //! `narrowing` revokes the earlier certificates of a name whose permissions are reduced.
+//! `repair` replaces lost CAs.
 //!
 //! [`rotation`](crate::apply::rotation) changes the keys of a running cluster.
 
@@ -52,6 +54,7 @@ pub(super) mod nodes;
 mod openssh;
 pub(crate) mod own_lines;
 pub mod people;
+pub(crate) mod repair;
 pub mod signers;
 pub(crate) mod supplied;
 

@@ -122,31 +122,26 @@ impl ClusterKeys {
         Ok(signers.into_iter().map(|key| fingerprint(&key.into())).collect())
     }
 
-    fn history(&self) -> Result<OwnHistory, KeysError> {
+    pub(super) fn history(&self) -> Result<OwnHistory, KeysError> {
         let mut created = BTreeSet::new();
         for role in CaRole::ALL {
             created.extend(
                 read_public(&self.directory, &new_ca_file(role))?.map(|it| fingerprint(&it)),
             );
         }
-        let (revocations, signers) = (self.own_revocations()?, self.past_signers()?);
-        Ok(OwnHistory { revocations, signers, created })
+        Ok(OwnHistory { revocations: self.own_revocations()?, created })
     }
 
-    /// Returns these keys as they are after catching up, and writes nothing. `hosts` has the signed
-    /// bundles of each host, and `verified` is the result of `verify_all`.
+    /// Returns these keys as they are after catching up, and writes nothing. `verified` is the
+    /// result of `verify_all`.
     pub(crate) fn caught_up(
         &self,
-        hosts: &[BTreeSet<&str>],
         verified: &BTreeMap<&str, Bundle>,
     ) -> Result<Result<ClusterKeys, Conflict>, KeysError> {
         if verified.values().all(|bundle| *bundle == self.bundle) {
             return Ok(Ok(self.clone()));
         }
-        let parsed = |texts: &BTreeSet<&str>| {
-            Vec::from_iter(texts.iter().filter_map(|text| verified.get(text).cloned()))
-        };
-        let hosts: Vec<Vec<Bundle>> = hosts.iter().map(parsed).collect();
+        let hosts = Vec::from_iter(verified.values());
         Ok(merge(&self.bundle, &self.history()?, &hosts).map(|bundle| {
             if bundle == self.bundle {
                 return self.clone();

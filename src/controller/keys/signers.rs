@@ -255,79 +255,62 @@ impl Signers {
         Err(locked(why))
     }
 
-    /// Returns the encrypted key file and its passphrase, or `None` if the key has no encrypted
-    /// file.
+    /// Returns the role's key file, if it is encrypted. The file may hold a key that another copy
+    /// of the keys directory has replaced, and still shows how the operator protects that role.
+    fn encrypted_file(&self, role: CaRole) -> Option<KeyAt> {
+        let [path, _] = self.paths(role);
+        let key = certify::load_key_file(&path).ok().filter(PrivateKey::is_encrypted)?;
+        Some(KeyAt { path, key })
+    }
+
+    /// Returns the role's key file and its passphrase, or `None` if the file is not encrypted.
     pub(crate) fn passphrase(
         &self,
         role: CaRole,
-        key: &PublicKey,
     ) -> Result<Option<(KeyAt, Passphrase)>, KeysError> {
-        let file = self.file_of(role, key)?.filter(|file| file.key.is_encrypted());
-        let Some(file) = file else { return Ok(None) };
+        let Some(file) = self.encrypted_file(role) else { return Ok(None) };
         let why = "it is needed to encrypt the new key";
         let (_, passphrase) = self.unlock(&file, why, GIVE_PASSPHRASE)?;
         Ok(Some((file, passphrase)))
     }
 
-    /// Fails if only the ssh-agent holds the key `replaces`, and the operator has not supplied its
-    /// successor. A generated successor would lack the protection that the operator has chosen.
-    pub(super) fn must_not_expose_successor(
-        &self,
-        role: CaRole,
-        replaces: &PublicKey,
-    ) -> Result<(), KeysError> {
-        let [_, path] = self.paths(role);
-        if !is_vacant(&path)? || self.file_of(role, replaces)?.is_some() {
-            return Ok(());
-        }
-        match self.find(role, replaces) {
-            Ok(CaKey::InAgent(_)) => Err(KeysError::NeedsSuccessor { role, path }),
-            // A lost key must stay replaceable.
-            _ => Ok(()),
-        }
-    }
-
     /// Creates the successor key (`ROLE-authority.new` or `root.new`) unless it exists, and returns
-    /// its public key.
+    /// its public key. Fails if only the ssh-agent holds one of the keys that it `replaces`,
+    /// because a generated key would lack the protection that the operator has chosen.
     pub(super) fn successor(
         &self,
         role: CaRole,
         comment: &str,
-        replaces: &PublicKey,
+        replaces: &[&PublicKey],
     ) -> Result<PublicKey, KeysError> {
         let [_, path] = self.paths(role);
-        if is_vacant(&path)? {
-            self.write_successor(role, &certify::new_key(comment)?, replaces)?
-        } else {
-            self.protect_successor(role, replaces)?
+        if !is_vacant(&path)? {
+            self.protect_successor(role)?;
+            return Ok(certify::load_key_file(&path)?.public_key().clone());
         }
-        Ok(certify::load_key_file(&path)?.public_key().clone())
+        let is_in_agent = |key: &&PublicKey| matches!(self.find(role, key), Ok(CaKey::InAgent(_)));
+        if self.encrypted_file(role).is_none() && replaces.iter().any(is_in_agent) {
+            return Err(KeysError::NeedsSuccessor { role, path });
+        }
+        let key = certify::new_key(comment)?;
+        self.write_successor(role, &key)?;
+        Ok(key.public_key().clone())
     }
 
-    /// Encrypts the successor key with the passphrase of the old key `replaces`. Does nothing if
-    /// the successor is already encrypted, and leaves it unencrypted if the old key has no
-    /// passphrase.
-    pub(super) fn protect_successor(
-        &self,
-        role: CaRole,
-        replaces: &PublicKey,
-    ) -> Result<(), KeysError> {
+    /// Encrypts the successor key with the passphrase of the old key, if that has one. Does nothing
+    /// if the successor is already encrypted.
+    pub(super) fn protect_successor(&self, role: CaRole) -> Result<(), KeysError> {
         let [_, path] = self.paths(role);
-        if !exists(&path)? {
+        if !exists(&path)? || self.encrypted_file(role).is_none() {
             return Ok(());
         }
         let key = certify::load_key_file(&path)?;
-        if key.is_encrypted() { Ok(()) } else { self.write_successor(role, &key, replaces) }
+        if key.is_encrypted() { Ok(()) } else { self.write_successor(role, &key) }
     }
 
-    fn write_successor(
-        &self,
-        role: CaRole,
-        key: &PrivateKey,
-        replaces: &PublicKey,
-    ) -> Result<(), KeysError> {
+    fn write_successor(&self, role: CaRole, key: &PrivateKey) -> Result<(), KeysError> {
         let [_, path] = self.paths(role);
-        let Some((like, passphrase)) = self.passphrase(role, replaces)? else {
+        let Some((like, passphrase)) = self.passphrase(role)? else {
             return Ok(certify::write_private_key(&path, key)?);
         };
         let locked = certify::with_passphrase(key, &passphrase, &like.key)?;

@@ -1,4 +1,4 @@
-//! Recognises the keys that an operator has put into the keys directory. `destroy` keeps them,
+//! Recognises the keys that an operator has put into the keys directory. No command deletes them,
 //! because they may be the only copy of a key that is also used elsewhere.
 //!
 //! `paxos-ctl` gives every key that it generates a fixed comment. A key with any other comment, or
@@ -45,7 +45,7 @@ fn text_of(path: &Path) -> String {
 
 /// Returns whether there is a key at `private`, or in its `.pub` file, whose comment is not
 /// `generated`.
-fn is_supplied(private: &Path, generated: &str) -> bool {
+pub(super) fn is_supplied(private: &Path, generated: &str) -> bool {
     let text = text_of(private);
     match (PrivateKey::from_openssh(text.trim()), read_key(&public_file(private))) {
         (Ok(key), _) if !key.is_encrypted() => key.comment().as_bytes() != generated.as_bytes(),
@@ -96,10 +96,15 @@ pub(crate) fn files(directory: &Path, cluster: &str) -> Vec<PathBuf> {
 /// Renames the supplied CA keys, so that a new cluster in this directory does not adopt them. It
 /// starts without revocations, and would accept the revoked certificates again.
 pub(crate) fn retire_cas(directory: &Path, cluster: &str) -> io::Result<()> {
+    set_aside(&ca_files(directory, cluster, &[CaRole::Host, CaRole::Peer, CaRole::Operator]))
+}
+
+/// Renames the files to `retired-NUMBER-NAME`, a name under which no command uses them.
+pub(super) fn set_aside(files: &[PathBuf]) -> io::Result<()> {
     let prefix = format!("retired-{:08x}-", rand::random::<u32>());
-    for file in ca_files(directory, cluster, &[CaRole::Host, CaRole::Peer, CaRole::Operator]) {
+    for file in files {
         let name = file.file_name().unwrap_or_default().to_string_lossy();
-        unless_missing(fs::rename(&file, directory.join(format!("{prefix}{name}"))))?;
+        unless_missing(fs::rename(file, file.with_file_name(format!("{prefix}{name}"))))?;
     }
     Ok(())
 }

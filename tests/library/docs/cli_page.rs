@@ -273,7 +273,10 @@ fn write_exit_codes(page: &mut String) {
     rows.insert(0, vec![(String::new(), "done; healthy")]);
     rows.insert(
         2,
-        vec![(String::new(), "changes are pending (`plan`, `config diff`); degraded (`status`)")],
+        vec![(
+            String::new(),
+            "changes are pending (`plan`, `config diff`, `keys rotate`); degraded (`status`)",
+        )],
     );
     for code in Code::GENERAL {
         let name = format!("`{}`", code.name());

@@ -133,6 +133,7 @@ fn example_value(arg: &str) -> &str {
         "{kept_roles}" => "learner",
         "ENDPOINT" => "http://etcd:2379",
         "REVISION" | "DURATION" => "1",
+        _ if arg.starts_with("{name}=") => "app=app",
         _ if arg.starts_with('{') => "1",
         _ => arg.split('{').next().unwrap_or(arg),
     }

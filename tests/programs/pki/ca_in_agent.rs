@@ -18,7 +18,6 @@ use support::run;
 fn supply_key(keys: &KeysDirectory, name: &str) {
     let mut generate = Command::new("ssh-keygen");
     run(generate.args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(keys.path(name)), b"").expect(0);
-    fs::remove_file(keys.path(&format!("{name}.pub"))).unwrap();
 }
 
 #[test]

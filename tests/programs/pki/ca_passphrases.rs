@@ -48,8 +48,9 @@ fn a_ca_with_a_passphrase_can_issue_certificates_and_be_rotated() {
     ctl(&["rotate", "--operators"]);
     assert_eq!(keys.take_prompts().len(), 1);
     let old = fingerprint(load_key_file(&keys.path("operator-authority")).unwrap().public_key());
-    ctl(&["rotate", "--ca", "operator"]);
+    ctl(&["rotate", "--ca", "operator", "--until", "switched"]);
     assert_eq!(keys.take_prompts().len(), 1, "there was a second prompt for the new key");
+    ctl(&["resume"]);
     let new = fingerprint(load_key_file(&keys.path("operator-authority")).unwrap().public_key());
     assert_ne!(old, new);
     assert!(keys.can_decrypt("operator-authority", PASSPHRASE));

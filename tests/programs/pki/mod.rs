@@ -13,4 +13,5 @@ mod fixtures;
 mod node_keys;
 mod passphrase_prompt;
 mod renewal;
+mod successors;
 mod trust_bundles;

@@ -231,7 +231,8 @@ fn the_kubernetes_job_keeps_its_state_between_runs_and_its_ca_keys_off_the_volum
     };
     assert_eq!(users_with_certificates(), ["one"]);
     // Later jobs can use a new CA, although the Secret still has the old one.
-    job(&["rotate", "--ca", "operator"]);
+    job(&["rotate", "--ca", "operator", "--until", "switched"]);
+    job(&["resume"]);
     job(&["issue", "two", "--role", "read"]);
     assert_eq!(users_with_certificates().last().map(String::as_str), Some("two"));
 }

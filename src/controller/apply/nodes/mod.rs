@@ -28,7 +28,7 @@ use std::time::Duration;
 
 /// The timeout for a node's first response after startup. The node may have to read gigabytes of
 /// its log before it can respond.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout for electing a leader. Allows a few elections at the longest election timeout.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);

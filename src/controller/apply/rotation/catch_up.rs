@@ -32,8 +32,12 @@ impl HostsReport {
             "another copy of the keys directory is replacing the {role} CA, and this copy lacks \
              the new key"
         );
-        let hint =
-            ctl_hint!("finish the rotation with that copy ({}), and copy it here", "keys resume");
+        let hint = ctl_hint!(
+            "finish the rotation with that copy ({}), and copy it here; if that copy is lost, end \
+             the rotation: {}",
+            "keys resume",
+            "keys repair"
+        );
         Err(Failure::new(Code::BadSettings, message, hint))
     }
 }
@@ -42,13 +46,6 @@ impl KeyManager<'_> {
     /// Reads the trust bundles of all reachable hosts and of the log, and catches up with them.
     /// Before a bundle is delivered, the caller must also call [`Issuer::merge`].
     pub(crate) fn catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
-        let report = self.try_to_catch_up(issuer)?;
-        report.catch_up.stuck.as_ref().map(|stuck| stuck.to_failure()).map_or(Ok(report), Err)
-    }
-
-    /// Like [`KeyManager::catch_up`], but does not fail on a conflict between the bundles. The
-    /// caller finds the conflict in the report's `catch_up.stuck`.
-    pub(super) fn try_to_catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
         self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
             let (statuses, from_log) = self.query_nodes(hosts);
             // A compromised host must not block its own revocation by claiming to be old.
@@ -57,6 +54,9 @@ impl KeyManager<'_> {
                 must_be_supported(&statuses)?;
             }
             let catch_up = compare(issuer.keys(), hosts, &from_log)?;
+            if let Some(stuck) = &catch_up.stuck {
+                return Err(stuck.to_failure());
+            }
             issuer.continue_with(catch_up.keys.clone())?;
             let lists = hosts.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
             let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
@@ -69,7 +69,10 @@ impl KeyManager<'_> {
 
     /// Returns the statuses of the running nodes. Also returns, by node name, each trust bundle
     /// that the node found in the replicated log but refused to use.
-    fn query_nodes(&self, hosts: &Hosts<'_>) -> (Vec<StatusReport>, BTreeMap<String, String>) {
+    pub(super) fn query_nodes(
+        &self,
+        hosts: &Hosts<'_>,
+    ) -> (Vec<StatusReport>, BTreeMap<String, String>) {
         let responses = in_parallel(hosts, |(node, found)| {
             found.running.and_then(|_| self.cluster.host.status(&NodePaths::of(node)).ok())
         });
@@ -104,7 +107,9 @@ impl Issuer {
 #[cfg(test)]
 mod tests {
     use super::super::rotate::Goal;
-    use super::super::test_cluster::{TestCluster, file, silent};
+    use super::super::test_cluster::{
+        TestCluster, copy_of_keys, file, installed, silent, switch_keys,
+    };
     use super::*;
     use crate::host::in_keys;
     use crate::keys::tests::{issuer, key_line};
@@ -112,33 +117,11 @@ mod tests {
     use crate::transport::pki::certify::new_key;
     use crate::transport::pki::trust_bundle::Bundle;
     use std::fs;
-    use tempfile::TempDir;
 
     const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
-    fn copy_of_keys(fixture: &TestCluster) -> TempDir {
-        let copy = tempfile::tempdir().unwrap();
-        let mut command = std::process::Command::new("cp");
-        command.arg("-a").arg(fixture.folder.path().join(".")).arg(copy.path());
-        assert!(command.status().unwrap().success());
-        copy
-    }
-
-    /// Makes the fixture use `other` as its keys directory, and leaves the previous one in `other`.
-    fn switch_keys(fixture: &mut TestCluster, other: &mut TempDir) {
-        std::mem::swap(&mut fixture.folder, other);
-        fixture.cluster.keys_dir = fixture.folder.path().to_owned();
-    }
-
     fn set_offline(fixture: &TestCluster, offline: bool) {
         NODES.iter().for_each(|node| fixture.at(node, |host| host.offline = offline));
-    }
-
-    /// Returns the bundle that all hosts have.
-    fn installed(fixture: &TestCluster) -> Bundle {
-        let [first, second, third] = fixture.each(file(identity::BUNDLE));
-        assert!(first == second && second == third);
-        Bundle::verify_self_signed(str::from_utf8(&first).unwrap()).unwrap()
     }
 
     #[test]
@@ -193,23 +176,6 @@ mod tests {
         assert!(missed.why.message.contains("must be merged"), "{missed:?}");
         assert_eq!(installed(&fixture), before);
         assert_ne!(fixture.each(file(identity::HOST_CERTIFICATE)), certificates);
-    }
-
-    #[test]
-    fn a_rotation_does_not_split_the_private_keys_between_copies() {
-        let mut fixture = TestCluster::new();
-        let mut other = copy_of_keys(&fixture);
-        NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
-        fixture.manager().rotate(CaRole::Peer, Goal::Done, &mut silent).unwrap();
-        switch_keys(&mut fixture, &mut other);
-        let before = installed(&fixture);
-        for role in CaRole::ALL {
-            let refused = fixture.manager().rotate(role, Goal::Done, &mut silent).unwrap_err();
-            assert!(refused.hint.contains("keys directory"), "{refused:?}");
-            assert_eq!(installed(&fixture), before);
-        }
-        switch_keys(&mut fixture, &mut other);
-        fixture.manager().rotate(CaRole::Operator, Goal::Done, &mut silent).unwrap();
     }
 
     #[test]

@@ -122,7 +122,7 @@ impl Issuer {
         if let Signing::NewCa(role) = signing {
             // Get the old CA key's passphrase now, because the new CA key will be encrypted with
             // the same passphrase.
-            self.signers.passphrase(role, self.keys.signing_key(role)?)?;
+            self.signers.passphrase(role)?;
         }
         self.load_signers(&signing.cas())?;
         // Every other command also renews the operator's own certificate when it is due.

@@ -8,7 +8,7 @@
 use super::commands::KeyManager;
 use super::delivery::DeliveryState;
 use crate::desired::NodeSpec;
-use crate::facts::trust::{Identity, NEWEST_COPY, other_cluster};
+use crate::facts::trust::{Identity, newest_copy_or_repair, other_cluster};
 use crate::host::error::HostError;
 use crate::host::wait::poll_until;
 use crate::host::{HostState, NodePaths, in_keys};
@@ -27,8 +27,13 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The hint for a host whose bundle has changed during the command.
-const BUNDLE_CHANGED: &str =
-    "another operator has just signed a trust bundle; the next command catches up";
+fn bundle_changed() -> String {
+    ctl_hint!(
+        "another operator has signed a trust bundle, and the next command catches up; if it does \
+         not, run: {}",
+        "keys repair"
+    )
+}
 
 impl KeyManager<'_> {
     /// Returns a node's public key in OpenSSH format, or `None` if the node is not installed.
@@ -141,7 +146,9 @@ impl KeyManager<'_> {
             Ok(status) => {
                 let problem = status.bundle.as_ref().and_then(|bundle| bundle.problem.clone());
                 last = problem.unwrap_or_else(|| "it still uses an older trust bundle".to_owned());
-                expected.is_met(&status).map_err(|(reason, hint)| error(reason, hint))
+                expected
+                    .is_met(&status)
+                    .map_err(|newer| error(newer.to_string(), &bundle_changed()))
             }
             Err(error) => {
                 last = error.reason;
@@ -161,7 +168,12 @@ impl KeyManager<'_> {
             Some(()) => Ok(DeliveryState::Active),
             None => {
                 let reason = format!("timed out after {RELOAD_TIMEOUT:?}: {last}");
-                Err(error(reason, &ctl_hint!("see its log: {}", "logs" + node.name)))
+                let hint = ctl_hint!(
+                    "see its log: {}; if it refuses the trust bundle, run: {}",
+                    "logs" + node.name,
+                    "keys repair"
+                );
+                Err(error(reason, &hint))
             }
         }
     }
@@ -181,7 +193,7 @@ fn check_cluster_and_bundle(
     };
     match Identity::of(keys, found) {
         Identity::Ours => {}
-        Identity::UnknownRoot => return error(Newer::Root.to_string(), NEWEST_COPY),
+        Identity::UnknownRoot => return error(Newer::Root.to_string(), &newest_copy_or_repair()),
         Identity::OtherCluster(id) => {
             let Failure { message, hint, .. } = other_cluster(keys, &node.name, id);
             return error(message, &hint);
@@ -194,7 +206,7 @@ fn check_cluster_and_bundle(
     {
         Some(newer) if gets_bundle => error(
             Newer::Bundle { there: newer.epoch, here: ours.epoch }.to_string(),
-            BUNDLE_CHANGED,
+            &bundle_changed(),
         ),
         _ => Ok(()),
     }
@@ -210,12 +222,12 @@ struct ExpectedKeys {
 }
 
 impl ExpectedKeys {
-    /// Returns whether `status` shows the expected credentials. Fails with a reason and a hint if
-    /// waiting longer cannot help.
-    fn is_met(self, status: &StatusReport) -> Result<bool, (String, &'static str)> {
+    /// Returns whether `status` shows the expected credentials. Fails if the node has a newer
+    /// bundle, because waiting longer cannot help.
+    fn is_met(self, status: &StatusReport) -> Result<bool, Newer> {
         let Some(bundle) = &status.bundle else { return Ok(false) };
         if let Some(here) = self.epoch.filter(|epoch| bundle.epoch > *epoch) {
-            return Err((Newer::Bundle { there: bundle.epoch, here }.to_string(), BUNDLE_CHANGED));
+            return Err(Newer::Bundle { there: bundle.epoch, here });
         }
         let serials = status.certificates.map(|own| (own.host.serial.0, own.peer.serial.0));
         let is_same =

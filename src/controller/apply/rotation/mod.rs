@@ -1,7 +1,7 @@
 //! Renews, rotates and revokes the credentials of a running cluster.
 //!
 //! The commands are implemented in `revoke`, [`renewal`], [`rotate`] (for CAs), [`rotate_node`]
-//! (for node keys) and `resume`. The other modules support them:
+//! (for node keys), `resume` and `repair`. The other modules support them:
 //!
 //! * [`schedule`] lets systemd run the renewal periodically.
 //! * [`commands`] loads the CA keys that a command needs.
@@ -15,6 +15,7 @@
 //! * `sidecars` renews the sidecars' credentials. `sidecar_discovery` first finds the sidecars that
 //!   another copy of the keys directory has installed.
 //! * `names` reads what the hosts know about a person's permissions and keys.
+//! * `holders` lists the users whose credentials a change of CAs would invalidate.
 //! * `clock` detects clock skew.
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
 //! * `test_cluster` simulates a cluster for unit tests.
@@ -24,12 +25,14 @@ pub(crate) mod certified;
 mod clock;
 pub mod commands;
 pub mod delivery;
+pub(crate) mod holders;
 pub(crate) mod install;
 mod names;
 pub(crate) mod operation;
 mod proof;
 mod publish;
 pub mod renewal;
+pub(crate) mod repair;
 mod resume;
 pub(crate) mod revoke;
 pub mod rotate;

@@ -25,7 +25,9 @@ impl KeyManager<'_> {
         let is_foreign = |(role, _): &(_, _)| report.catch_up.foreign_rotation == Some(*role);
         let (rotated, delivered) = match issuer.keys().rotating()?.filter(|it| !is_foreign(it)) {
             Some((role, _)) => {
-                let rotated = self.continue_rotation(&mut issuer, role, goal, on_step)?;
+                let has_paused = issuer.keys().has_paused(role)?;
+                let rotated =
+                    self.continue_rotation(&mut issuer, role, goal, has_paused, on_step)?;
                 (Some(rotated.clone()), rotated.delivered)
             }
             None => {

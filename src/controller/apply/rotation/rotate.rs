@@ -12,6 +12,9 @@
 //! A stage begins only after all nodes have received the previous stage's bundle, apart from nodes
 //! that the operator has excluded. A rotation can be undone until the first node drops the old CA.
 //!
+//! If the next stage would lock out [users](super::holders), the rotation pauses and lists them.
+//! Only `keys resume` continues from there, so that repeating a command locks nobody out.
+//!
 //! [`steps`] builds the plan that is shown to the operator. Both the plan and its execution get
 //! their steps from the function `stage`. The steps in the journal and in the output of `resume`
 //! therefore match the plan.
@@ -22,6 +25,7 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState, incomplete_delivery};
+use super::holders::Holders;
 use super::sidecars;
 use crate::apply::nodes::NodeManager;
 use crate::apply::nodes::exclusive::ClusterLock;
@@ -29,14 +33,12 @@ use crate::apply::nodes::guard::sort_for_rolling;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
 use crate::facts::observe::client::{QUERY_TIMEOUT, leader};
-use crate::facts::trust::{CatchUp, Stuck};
+use crate::facts::trust::CatchUp;
 use crate::keys::ClusterKeys;
 use crate::keys::ca_stages::Phase;
 use crate::keys::issuer::Issuer;
-use crate::keys::merge::Conflict;
 use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::trust_bundle::Bundle;
 use crate::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -67,7 +69,7 @@ impl Goal {
     }
 }
 
-/// A rotation that reached its goal.
+/// A rotation that has reached its goal, or has paused.
 #[derive(Debug, Clone)]
 pub(crate) struct Rotated {
     pub(crate) role: CaRole,
@@ -76,6 +78,20 @@ pub(crate) struct Rotated {
     /// is dropped.
     pub(crate) people: Vec<String>,
     pub(crate) delivered: Vec<Delivered>,
+    /// The users who need new files before the rotation continues.
+    pub(crate) holders: Holders,
+    /// Whether the rotation has stopped short of its goal, because of `holders`.
+    pub(crate) is_paused: bool,
+}
+
+/// Returns the last stage in which users' old files still work, and the goal that stops there. The
+/// stage after it gives the nodes certificates from the new host CA, or drops the old operator CA.
+fn pause_of(role: CaRole) -> Option<(Phase, Goal)> {
+    match role {
+        CaRole::Host => Some((Phase::Learning, Goal::Learned)),
+        CaRole::Operator => Some((Phase::Switched, Goal::Switched)),
+        CaRole::Root | CaRole::Peer => None,
+    }
 }
 
 /// Returns the steps to execute in the stage `phase`. Also returns the stage that follows, or
@@ -149,18 +165,6 @@ fn steps(
     all
 }
 
-/// Refuses a rotation after which no copy of the keys directory would have all private keys.
-fn must_keep_keys_together(issuer: &Issuer, wanted: CaRole) -> Result<(), Failure> {
-    let missing = issuer.replaced_elsewhere()?;
-    let Some(role) = missing.iter().find(|role| **role != wanted) else { return Ok(()) };
-    let message = format!(
-        "another copy of the keys directory has replaced the {role} CA, and this copy lacks the \
-         new key; nothing was signed"
-    );
-    let hint = "rotate from that keys directory, or copy it here first";
-    Err(Failure::new(Code::BadSettings, message, hint))
-}
-
 impl KeyManager<'_> {
     /// Returns the remaining steps of any unfinished rotation, followed by the steps of a new
     /// rotation for `role`. Returns no steps if the command would be refused.
@@ -170,12 +174,22 @@ impl KeyManager<'_> {
         role: Option<CaRole>,
         goal: Goal,
     ) -> Result<Vec<Step<CaAction>>, Failure> {
-        let part = |role, phase| {
+        let is_resumed = role.is_none();
+        let part = |role, phase| -> Result<_, Failure> {
+            let mut goal = goal;
+            if let Some((last, pause)) = pause_of(role)
+                && [Phase::Settled, Phase::Learning, last].contains(&phase)
+                && ![Goal::Learned, Goal::Undone].contains(&goal)
+                && !(is_resumed && keys.has_paused(role)?)
+                && !self.holders(keys, role)?.is_empty()
+            {
+                goal = pause;
+            }
             let nodes = self.drop_order(keys, phase);
             // `drop_order` queries the nodes to find the leader, which fails without an operator
             // certificate. In that case, list the nodes in inventory order.
             let nodes = nodes.unwrap_or_else(|_query_failed| self.cluster.node_names());
-            steps(role, phase, goal, keys.trust_bundle().epoch, &nodes)
+            Ok(steps(role, phase, goal, keys.trust_bundle().epoch, &nodes))
         };
         let under_way = keys.rotating()?;
         if under_way.is_some_and(|under_way| is_refused(under_way, role, goal))
@@ -183,10 +197,12 @@ impl KeyManager<'_> {
         {
             return Ok(Vec::new());
         }
-        let mut all = under_way.map_or_else(Vec::new, |(role, phase)| part(role, phase));
+        let mut all = under_way.map_or(Ok(Vec::new()), |(role, phase)| part(role, phase))?;
         // A new rotation follows only if none is under way, or the last one is being rolled back.
-        if under_way.is_none_or(|(_, phase)| phase == Phase::DroppingNew) {
-            all.extend(role.into_iter().flat_map(|role| part(role, Phase::Settled)));
+        if let Some(role) = role
+            && under_way.is_none_or(|(_, phase)| phase == Phase::DroppingNew)
+        {
+            all.extend(part(role, Phase::Settled)?);
         }
         Ok(all)
     }
@@ -199,18 +215,8 @@ impl KeyManager<'_> {
         goal: Goal,
         on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
-        let mut issuer = self.open_issuer()?;
-        let report = self.try_to_catch_up(&mut issuer)?;
-        self.must_agree_on_time()?;
-        match &report.catch_up.stuck {
-            Some(Stuck::Conflict(Conflict::NoCa(lost, merged)))
-                if *lost == role && role != CaRole::Root =>
-            {
-                return self.replace_revoked_cas(issuer, role, *merged.clone(), on_step);
-            }
-            Some(stuck) => return Err(stuck.to_failure()),
-            None => report.must_own_rotation()?,
-        }
+        let (mut issuer, report) = self.issuer()?;
+        report.must_own_rotation()?;
         let under_way = issuer.keys().rotating()?;
         if let Some((other, phase)) = under_way
             && is_refused((other, phase), Some(role), goal)
@@ -219,41 +225,15 @@ impl KeyManager<'_> {
             let hint = ctl_hint!("continue it: {}; or undo it: {}", "keys resume", "keys rollback");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
-        if under_way.is_none() {
-            must_keep_keys_together(&issuer, role)?;
-        }
         issuer.prepare(Signing::NewCa(role))?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
         issuer.merge()?;
         if let Some((dropped, Phase::DroppingNew)) = under_way {
             // An earlier rotation is being rolled back. Finish that rollback first, because some
             // nodes may still trust the CA that the earlier rotation created.
-            self.continue_rotation(&mut issuer, dropped, Goal::Done, on_step)?;
+            self.continue_rotation(&mut issuer, dropped, Goal::Done, false, on_step)?;
         }
-        self.continue_rotation(&mut issuer, role, goal, on_step)
-    }
-
-    /// Gives `role` a new CA after all of its CAs were revoked. All nodes change at once, because
-    /// no CA is left that they could trust in the meantime.
-    fn replace_revoked_cas(
-        &self,
-        mut issuer: Issuer,
-        role: CaRole,
-        merged: Bundle,
-        on_step: StepCallback<'_>,
-    ) -> Result<Rotated, Failure> {
-        issuer.prepare(Signing::Bundle)?;
-        let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
-        let mut lost = vec![CaRole::Host, CaRole::Peer, CaRole::Operator];
-        lost.retain(|role| merged.ca_keys(*role).next().is_none());
-        lost.iter().try_for_each(|it| on_step(&Step::from(CaAction::Create(*it)).to_string()))?;
-        issuer.replace_revoked_cas(&lost, merged)?;
-        let certified = self.certify_outdated(&issuer)?;
-        self.deliver(issuer.keys(), on_step).map_err(|it| certified.add_signing_error(it))?;
-        for other in lost.into_iter().filter(|other| *other != role) {
-            self.continue_rotation(&mut issuer, other, Goal::Done, on_step)?;
-        }
-        self.continue_rotation(&mut issuer, role, Goal::Done, on_step)
+        self.continue_rotation(&mut issuer, role, goal, false, on_step)
     }
 
     /// Returns to the old CA, unless a node may have dropped it already.
@@ -276,18 +256,21 @@ impl KeyManager<'_> {
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         issuer.merge()?;
-        self.continue_rotation(&mut issuer, role, Goal::Undone, on_step)
+        self.continue_rotation(&mut issuer, role, Goal::Undone, false, on_step)
     }
 
-    /// Repeats the current stage of a rotation, and continues until `goal` is reached.
+    /// Repeats the current stage of a rotation, and continues until `goal` is reached. Pauses
+    /// before it locks users out, unless `has_paused` says that the operator has seen them.
     pub(super) fn continue_rotation(
         &self,
         issuer: &mut Issuer,
         role: CaRole,
         goal: Goal,
+        has_paused: bool,
         on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
         let (mut people, mut delivered) = (Vec::new(), Vec::new());
+        let mut holders = Holders::default();
         let mut certified = Certified::default();
         loop {
             let phase = issuer.keys().phase(role)?;
@@ -316,11 +299,16 @@ impl KeyManager<'_> {
                         delivered =
                             result.map_err(|failure| certified.add_signing_error(failure))?;
                         certified.must_be_complete()?;
-                        // Update the sidecars before the next stage. If a sidecar cannot be
-                        // updated, the rotation must still continue on the nodes. At the end of the
-                        // command, that sidecar is tried again, and any error is reported.
-                        let _missed =
+                        // A sidecar that is missed here is tried again at the end of the command.
+                        let missed =
                             sidecars::deliver(self.cluster, issuer, self.left_out, on_step)?;
+                        let is_last_safe_stage = pause_of(role).is_some_and(|it| it.0 == phase);
+                        if is_last_safe_stage && goal != Goal::Undone && !has_paused {
+                            holders = self.announce_holders(issuer, role, missed)?;
+                        }
+                        if !holders.is_empty() {
+                            break;
+                        }
                     }
                     CaAction::Switch(_) => issuer.switch(role)?,
                     CaAction::Return(_) => issuer.revert_rotation(role)?,
@@ -330,9 +318,11 @@ impl KeyManager<'_> {
                     CaAction::Settle(_) => issuer.settle(role)?,
                 }
             }
-            if next.is_none() {
-                let phase = if goal.is_reached(phase) { phase } else { Phase::Settled };
-                return Ok(Rotated { role, phase, people, delivered });
+            if next.is_none() || !holders.is_empty() {
+                let is_paused = next.is_some();
+                let is_unfinished = is_paused || goal.is_reached(phase);
+                let phase = if is_unfinished { phase } else { Phase::Settled };
+                return Ok(Rotated { role, phase, people, delivered, holders, is_paused });
             }
         }
     }

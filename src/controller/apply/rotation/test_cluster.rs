@@ -16,6 +16,7 @@ use crate::keys::issued::Target;
 use crate::keys::signers::nobody;
 use crate::keys::tests::{issuer, key_line};
 use crate::plan::planner::tests::three_nodes;
+use crate::transport::pki::trust_bundle::Bundle;
 use crate::transport::pki::{certify, identity};
 use crate::wire::build::OLDEST_RELEASE;
 use crate::wire::error::Failure;
@@ -252,4 +253,25 @@ impl TestCluster {
 pub(crate) fn file(name: &str) -> impl Fn(&TestHost) -> Vec<u8> {
     let name = in_keys(name);
     move |host| host.files[&name].clone()
+}
+
+pub(super) fn copy_of_keys(fixture: &TestCluster) -> tempfile::TempDir {
+    let copy = tempfile::tempdir().unwrap();
+    let mut command = std::process::Command::new("cp");
+    command.arg("-a").arg(fixture.folder.path().join(".")).arg(copy.path());
+    assert!(command.status().unwrap().success());
+    copy
+}
+
+/// Makes the fixture use `other` as its keys directory, and leaves the previous one in `other`.
+pub(super) fn switch_keys(fixture: &mut TestCluster, other: &mut tempfile::TempDir) {
+    std::mem::swap(&mut fixture.folder, other);
+    fixture.cluster.keys_dir = fixture.folder.path().to_owned();
+}
+
+/// Returns the bundle that all hosts have.
+pub(super) fn installed(fixture: &TestCluster) -> Bundle {
+    let [first, second, third] = fixture.each(file(identity::BUNDLE));
+    assert!(first == second && second == third);
+    Bundle::verify_self_signed(str::from_utf8(&first).unwrap()).unwrap()
 }

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 /// The exit status if the plan contains changes.
-pub(super) const CHANGES_PENDING: u8 = 2;
+pub(crate) const CHANGES_PENDING: u8 = 2;
 
 pub(super) const REPAIR: &str =
     "a binary is missing or damaged; a new plan will be made after it is repaired";

@@ -1,7 +1,8 @@
 //! `paxos-ctl keys` issues, lists and revokes keys. `paxos-ctl ssh-config` prints an OpenSSH
 //! configuration that uses these keys.
 //!
-//! The modules `issue`, `revoke`, `rotate`, `renew` and `diagnose` implement those subcommands.
+//! The modules `issue`, `revoke`, `rotate`, `renew`, `repair` and `diagnose` implement those
+//! subcommands.
 //! `given_key` reads a public key file supplied by the user, and `passphrase` prompts for the
 //! passphrase of a CA.
 
@@ -10,6 +11,7 @@ mod given_key;
 mod issue;
 pub(crate) mod passphrase;
 pub(crate) mod renew;
+mod repair;
 pub(crate) mod revoke;
 pub(crate) mod rotate;
 
@@ -131,6 +133,15 @@ pub(super) enum KeysVerb {
         #[arg(long)]
         take_over: bool,
     },
+    /// Restores trust with the root key: replaces lost CAs, ends an unfinished rotation, and
+    /// certifies the nodes again
+    Repair {
+        #[command(flatten)]
+        words: InventoryArg,
+        /// Does not wait for these nodes, separated by commas, even if that causes an outage
+        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        force: Vec<String>,
+    },
     /// Explains why a key or certificate is accepted or refused; exit 3 if refused
     Diagnose {
         /// A private key (with its certificate, if there is one next to it), a public key or a
@@ -161,6 +172,7 @@ impl KeysVerb {
             | KeysVerb::Rotate { words, .. }
             | KeysVerb::Rollback { words, .. }
             | KeysVerb::Resume { words, .. }
+            | KeysVerb::Repair { words, .. }
             | KeysVerb::Diagnose { words, .. } => &words.words,
         }
     }
@@ -245,15 +257,25 @@ impl KeysCommand<'_> {
         operation: &KeyOperation,
         work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
+        self.run_journaled(operation, |manager, on_step| {
+            let done = work(manager, on_step)?;
+            manager.deliver_to_sidecars(on_step).map(|()| done)
+        })
+    }
+
+    /// Shows the plan of an operation, and runs `work` with a journal.
+    fn run_journaled<T>(
+        self,
+        operation: &KeyOperation,
+        work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
         let args = operation.args(match operation {
             // These operations show no plan, and do not record the trust bundle's epoch.
             KeyOperation::Revoke { .. } | KeyOperation::Renew(_) => 0,
             _ => self.show_plan(operation)?,
         });
         journaled(self.cluster, operation.verb(), &args, &mut reporter(self.format), |on_step| {
-            let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
-            let done = work(manager, on_step)?;
-            manager.deliver_to_sidecars(on_step).map(|()| done)
+            work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, on_step)
         })
     }
 }
@@ -264,7 +286,7 @@ pub(super) fn keys(
     verb: &KeysVerb,
     names: &[String],
 ) -> Result<Reply, Failure> {
-    let Invocation { desired, format, .. } = given;
+    let Invocation { desired, format, yes, .. } = given;
     if !matches!(verb, KeysVerb::Init { .. }) {
         // Fail early if the cluster has no keys, so that no keys or journal are created as a side
         // effect.
@@ -286,6 +308,7 @@ pub(super) fn keys(
         KeysVerb::Resume { force, take_over, .. } => {
             KeysCommand { left_out: force, ..command }.resume(Goal::Done, *take_over)
         }
+        KeysVerb::Repair { force, .. } => KeysCommand { left_out: force, ..command }.repair(yes),
         KeysVerb::Diagnose { file, from, .. } => diagnose::diagnose(cluster, desired, file, *from),
     }
 }

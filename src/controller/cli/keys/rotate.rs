@@ -7,7 +7,7 @@ use crate::apply::rotation::commands::KeyManager;
 use crate::apply::rotation::delivery::DeliveryState;
 use crate::apply::rotation::operation::{KeyOperation, epoch};
 use crate::apply::rotation::rotate::{Goal, Rotated};
-use crate::cli::ctl::plan::steps_text;
+use crate::cli::ctl::plan::{CHANGES_PENDING, steps_text};
 use crate::cli::ctl::reply::Reply;
 use crate::cli::output;
 use crate::desired::PlainKey;
@@ -98,7 +98,13 @@ impl KeysCommand<'_> {
 
     fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
         let operation = KeyOperation::RotateCa(role, goal);
-        let rotated = self.run(&operation, |keys, on_step| keys.rotate(role, goal, on_step))?;
+        let rotated = self.run_journaled(&operation, |keys, on_step| {
+            let rotated = keys.rotate(role, goal, on_step)?;
+            if !rotated.is_paused {
+                keys.deliver_to_sidecars(on_step)?;
+            }
+            Ok(rotated)
+        })?;
         self.rotated(&rotated)
     }
 
@@ -109,8 +115,12 @@ impl KeysCommand<'_> {
     }
 
     pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
-        let work = self.run(&KeyOperation::Resume(goal), |keys, on_step| {
-            keys.resume(goal, take_over, on_step)
+        let work = self.run_journaled(&KeyOperation::Resume(goal), |keys, on_step| {
+            let (rotated, delivered) = keys.resume(goal, take_over, on_step)?;
+            if rotated.as_ref().is_none_or(|it| !it.is_paused) {
+                keys.deliver_to_sidecars(on_step)?;
+            }
+            Ok((rotated, delivered))
         });
         let (rotated, delivered) = work?;
         if let Some(rotated) = rotated {
@@ -174,6 +184,7 @@ impl KeysCommand<'_> {
             "signs": signer,
             "epoch": epoch,
             "people": rotated.people,
+            "holders": rotated.holders.names(),
         });
         let mut reply = delivered_reply(text, json, &rotated.delivered);
         let is_settled = rotated.phase == Phase::Settled;
@@ -187,6 +198,15 @@ impl KeysCommand<'_> {
             reply.text.push_str(&format!(
                 "new certificates for {people}; a copy of an older certificate {since}\n"
             ));
+        }
+        if !rotated.holders.is_empty() {
+            reply
+                .text
+                .push_str("the next step locks out these users, unless they get new files:\n");
+            reply.text.push_str(&rotated.holders.describe(self.cluster));
+        }
+        if rotated.is_paused {
+            reply.exit = CHANGES_PENDING;
         }
         if !is_settled {
             let next = ctl_hint!("continue: {}; or undo: {}\n", "keys resume", "keys rollback");

@@ -353,6 +353,7 @@ pub(crate) fn key_names() -> Vec<String> {
         issued::REVOKED,
         keys::archive::ARCHIVE,
         keys::SERIAL,
+        keys::ca_stages::PAUSED,
         REMOVED,
         crate::facts::state::UNPACKED_BACKUP,
     ]

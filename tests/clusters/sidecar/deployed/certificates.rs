@@ -158,9 +158,10 @@ fn conflicting_permissions_fail_a_command_that_must_replace_the_certificate() {
     let cluster = deploy_cluster(&[APP]);
     let installed = sidecar_directory(&cluster, "app").join("key-cert.pub");
     // The installed certificate and the newest issued one have no permission in common. In the
-    // first case the installed one expires soon, and in the second its CA is retired.
+    // first case the installed one expires soon, and in the second its CA is being
+    // replaced, so the rotation pauses.
     for (lifetime, command, exit_code) in
-        [("1d", &["renew"][..], 78), ("90d", &["rotate", "--ca", "operator"], 1)]
+        [("1d", &["renew"][..], 78), ("90d", &["rotate", "--ca", "operator"], 2)]
     {
         issue_for_app(&cluster, "write:b/", lifetime);
         fs::copy(cluster.path("keys/people/sidecar@app-cert.pub"), &installed).unwrap();

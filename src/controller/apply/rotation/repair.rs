@@ -1,0 +1,368 @@
+//! Implements `keys repair`, which restores trust with only the root key and the hosts' sshd.
+//! [`keys::repair`](crate::keys::repair) decides what the repaired trust bundle contains.
+//!
+//! All nodes change at once, because there may be no CA that they could trust in the meantime. An
+//! interrupted repair is finished by repeating it.
+
+use super::commands::KeyManager;
+use super::delivery::Delivered;
+use super::holders::Holders;
+use crate::apply::nodes::exclusive::ClusterLock;
+use crate::apply::nodes::{NodeManager, STARTUP_TIMEOUT};
+use crate::desired::NodeSpec;
+use crate::facts::cluster::StepCallback;
+use crate::facts::trust::{Hosts, Stuck, must_be_one_cluster, offered_bundles};
+use crate::host::wait::poll_until;
+use crate::host::{NodePaths, names};
+use crate::keys::newer::text_in;
+use crate::keys::repair::{Signer, TrustRepair};
+use crate::keys::{ClusterKeys, Issuer};
+use crate::plan::step::{CaAction, Step};
+use crate::transport::pki::bundle::CaRole;
+use crate::transport::pki::identity;
+use crate::transport::pki::trust_bundle::Bundle;
+use crate::wire::error::{Code, Failure};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The command's name in the journal and in the hosts' locks. Resuming it runs `keys resume`.
+pub(crate) const REPAIR: &str = "keys repair";
+
+/// What a repair will do.
+pub(crate) struct Repair {
+    pub(crate) trust: TrustRepair,
+    /// The nodes that would refuse the repaired bundle, because they follow another root key.
+    pub(crate) reset: Vec<String>,
+    /// The users who need new files afterwards.
+    pub(crate) holders: Holders,
+}
+
+impl Repair {
+    /// Describes the changes, one per line.
+    pub(crate) fn changes(&self) -> Vec<String> {
+        let TrustRepair { created, dropped, taken_over, .. } = &self.trust;
+        let mut lines = Vec::new();
+        for role in created {
+            lines.push(format!("make a new {role} CA, because no trusted one has its key here"));
+        }
+        lines.extend(dropped.iter().map(|(print, role)| format!("revoke the {role} CA {print}")));
+        for line in taken_over {
+            lines.push(format!("take over from a retired root key: revoked {line}"));
+        }
+        lines.extend(self.reset.iter().map(|node| reset_step(node)));
+        let last = [CaAction::Certify, CaAction::Deliver(self.trust.epoch())];
+        lines.extend(last.map(|action| Step::from(action).to_string()));
+        lines
+    }
+}
+
+fn reset_step(node: &str) -> String {
+    format!("{node}: discard the trust bundle of another root key, and restart the node if it runs")
+}
+
+impl KeyManager<'_> {
+    /// Reads the hosts and plans the repair, without changing anything.
+    pub(crate) fn plan_repair(&self, issuer: &Issuer) -> Result<Repair, Failure> {
+        let nodes = self.cluster.named_nodes(&[])?;
+        let mut repair = self.cluster.with_hosts(&nodes, |hosts| self.plan_for(issuer, hosts))?;
+        self.must_agree_on_time()?;
+        let mut roles = [CaRole::Host, CaRole::Operator].into_iter();
+        if let Some(role) = roles.find(|role| repair.trust.changes(*role)) {
+            repair.holders = self.holders(issuer.keys(), role)?;
+        }
+        Ok(repair)
+    }
+
+    fn plan_for(&self, issuer: &Issuer, reached: &Hosts<'_>) -> Result<Repair, Failure> {
+        let keys = issuer.keys();
+        let strangers = must_be_one_cluster(keys, reached)?;
+        let mut hosts = reached.to_vec();
+        hosts.retain(|(node, _)| !strangers.contains_key(&node.name));
+        let (_, from_log) = self.query_nodes(&hosts);
+        let texts = offered_bundles(&hosts, &from_log);
+        let by_text = keys.verify_all(&texts).ok_or(Stuck::Conflict(CaRole::Root).to_failure())?;
+        let verified = Vec::from_iter(by_text.values());
+        let mut trust = issuer.plan_repair(&verified)?;
+
+        // `ahead` has the nodes which claim that the root key was replaced. They keep their bundle.
+        let (mut retired, mut ahead, mut reset) = (Vec::new(), Vec::new(), Vec::new());
+        for ((node, found), texts) in hosts.iter().zip(&texts) {
+            let mut is_ahead = false;
+            for text in texts.iter().filter(|text| !by_text.contains_key(*text)) {
+                match keys.signer_of(text, &verified, &trust.root)? {
+                    Signer::Retired(bundle) => retired.push(bundle),
+                    Signer::Successor { is_proven: true } => return Err(outdated(&node.name)),
+                    Signer::Successor { is_proven: false } => is_ahead = true,
+                    Signer::Unknown => {}
+                }
+            }
+            let lists_root = |bundle: &Bundle| {
+                bundle.roots(&trust.root).iter().any(|it| it.key_data() == trust.root.key_data())
+            };
+            let active = text_in(found, names::BUNDLE).or(text_in(found, identity::BUNDLE));
+            if is_ahead {
+                ahead.push(&node.name);
+            } else if active.is_some_and(|text| !by_text.get(text).is_some_and(lists_root)) {
+                reset.push(node.name.clone());
+            }
+        }
+        if let Some(node) = ahead.first()
+            && ahead.len() * 2 >= hosts.len()
+        {
+            return Err(outdated(node));
+        }
+        trust.take_over(&retired);
+        if CaRole::ALL.into_iter().any(|role| trust.changes(role)) {
+            self.must_reach_all(reached)?;
+        }
+        Ok(Repair { trust, reset, holders: Holders::default() })
+    }
+
+    /// Fails if a host was not reached, because dropping a CA would lock its node out.
+    fn must_reach_all(&self, reached: &Hosts<'_>) -> Result<(), Failure> {
+        let mut missing =
+            Vec::from_iter(self.cluster.topology.nodes.iter().map(|it| it.name.clone()));
+        missing.retain(|name| reached.iter().all(|(node, _)| node.name != *name));
+        if missing.iter().all(|name| self.left_out.contains(name)) {
+            return Ok(());
+        }
+        let names = missing.join(",");
+        let message = format!("cannot reach the hosts of {names}; nothing was signed");
+        let hint = ctl_hint!(
+            "retry when they are back, or lock those nodes out until the next repair: {}",
+            "keys repair --force {names}"
+        );
+        Err(Failure::new(Code::Internal, message, hint))
+    }
+
+    /// Carries out a repair, and releases the keys directory.
+    pub(crate) fn repair(
+        &self,
+        mut issuer: Issuer,
+        repair: &Repair,
+        on_step: StepCallback<'_>,
+    ) -> Result<Vec<Delivered>, Failure> {
+        let _exclusive = ClusterLock::of_installed(self.cluster, REPAIR, false)?;
+        on_step(&format!("sign trust bundle {}", repair.trust.epoch()))?;
+        let signed = issuer.begin_repair(&repair.trust)?;
+        on_step(&Step::from(CaAction::Certify).to_string())?;
+        let mut certified = self.certify_outdated(&issuer)?;
+        issuer.finish_repair(&signed)?;
+        for name in &repair.reset {
+            on_step(&reset_step(name))?;
+            self.reset(issuer.keys(), self.cluster.known_node(name)?)?;
+        }
+        if !repair.reset.is_empty() {
+            // A host with an unknown root key got no certificates above.
+            certified = self.certify_outdated(&issuer)?;
+        }
+        let delivered = self.deliver(issuer.keys(), on_step);
+        let delivered = delivered.map_err(|failure| certified.add_signing_error(failure))?;
+        certified.must_be_complete()?;
+        self.resume_node_rotations(&mut issuer, on_step)?;
+        Ok(delivered)
+    }
+
+    /// Replaces a node's root key and its saved bundle, which the node reads only when it starts.
+    fn reset(&self, keys: &ClusterKeys, node: &NodeSpec) -> Result<(), Failure> {
+        let (host, paths, bundle) = (&self.cluster.host, NodePaths::of(node), keys.bundle_file());
+        let is_running = self.cluster.is_running(node)?;
+        host.receive(&paths, names::BUNDLE, 0o600, bundle.text.as_bytes())?;
+        self.install(node, &[bundle, keys.root_file()])?;
+        if is_running {
+            NodeManager::of(self.cluster)?.stop_and_start(node)?;
+            // Ask through the host, because the node may lack valid certificates. If the node does
+            // not respond, the delivery reports that.
+            poll_until(STARTUP_TIMEOUT, POLL_INTERVAL, || {
+                Ok::<_, Failure>(host.status(&paths).ok())
+            })?;
+        }
+        Ok(())
+    }
+}
+
+fn outdated(node: &str) -> Failure {
+    Stuck::UnknownRoot(node.to_owned()).to_failure()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::rotate::Goal;
+    use super::super::test_cluster::{
+        TestCluster, copy_of_keys, file, installed, silent, switch_keys,
+    };
+    use super::*;
+    use crate::keys::DAY;
+    use crate::keys::issuer::ca_file;
+    use crate::keys::tests::{issue, issuer, key_line};
+    use crate::transport::pki::bundle::{Ca, CaStage, fingerprint};
+    use crate::transport::pki::certify::{self, Certificate, PrivateKey};
+    use crate::transport::pki::trust_bundle::Revocation;
+    use std::fs;
+    use std::time::SystemTime;
+
+    /// Returns a cluster of stopped nodes, with the user alice and the revoked user bob.
+    fn stopped_cluster() -> TestCluster {
+        let fixture = TestCluster::new();
+        for node in fixture.cluster.node_names() {
+            fixture.at(&node, |host| host.running = false);
+        }
+        for name in ["alice", "bob"] {
+            issue(&issuer(fixture.folder.path()), name, DAY, SystemTime::now());
+        }
+        fixture.revoke("bob").unwrap();
+        fixture
+    }
+
+    fn repair(fixture: &TestCluster) -> Result<Repair, Failure> {
+        let manager = fixture.manager();
+        let issuer = manager.open_issuer()?;
+        let repair = manager.plan_repair(&issuer)?;
+        manager.repair(issuer, &repair, &mut silent).map(|_| repair)
+    }
+
+    fn is_trusted(fixture: &TestCluster, name: &str) -> bool {
+        let keys = fixture.keys();
+        keys.is_trusted(CaRole::Operator, &keys.person(name).unwrap().1)
+    }
+
+    /// Checks that every host has one CA per role, certificates from them, and all revocations.
+    fn assert_repaired(fixture: &TestCluster, before: &Bundle) {
+        let (after, keys) = (installed(fixture), fixture.keys());
+        assert_eq!((after.ca_keys.len(), after.lacks_revocation_of(before)), (4, None));
+        for ca in &before.ca_keys {
+            assert_ne!(after.ca_keys(ca.role).any(|it| *it == ca.key), keys.revokes(&ca.key));
+        }
+        let certificates = [
+            (CaRole::Host, identity::HOST_CERTIFICATE),
+            (CaRole::Peer, identity::PEER_CERTIFICATE),
+        ];
+        for (role, name) in certificates {
+            for text in fixture.each(file(name)) {
+                let certificate = Certificate::from_openssh(str::from_utf8(&text).unwrap().trim());
+                assert!(keys.is_trusted(role, &certificate.unwrap()));
+            }
+        }
+        assert_eq!(keys.rotating().unwrap(), None);
+        assert!(is_trusted(fixture, "operator") && !is_trusted(fixture, "bob"));
+        assert!(fixture.renew(&["n1"]).unwrap().missed.is_empty());
+    }
+
+    #[test]
+    fn trust_is_restored_at_every_stage_of_every_rotation() {
+        let goals = [Goal::Learned, Goal::Switched, Goal::Done];
+        for (role, goal) in CaRole::ALL.into_iter().flat_map(|role| goals.map(|it| (role, it))) {
+            for (is_backup, has_cas) in [(true, true), (true, false), (false, true), (false, false)]
+            {
+                println!("{role} {goal:?}, from the backup: {is_backup}, with CA keys: {has_cas}");
+                let mut fixture = stopped_cluster();
+                let mut backup = copy_of_keys(&fixture);
+                if fixture.manager().rotate(role, goal, &mut silent).unwrap().is_paused {
+                    fixture.manager().resume(goal, false, &mut silent).unwrap();
+                }
+                if is_backup {
+                    switch_keys(&mut fixture, &mut backup);
+                }
+                if !has_cas {
+                    for lost in &CaRole::ALL[1..] {
+                        fs::remove_file(fixture.folder.path().join(ca_file(*lost))).unwrap();
+                    }
+                }
+                let before = installed(&fixture);
+                let has_missed = |it| is_backup && goal == Goal::Done && role == it;
+                if has_missed(CaRole::Root) {
+                    assert_eq!(repair(&fixture).err().unwrap().code, Code::BadSettings);
+                    assert_eq!(installed(&fixture), before);
+                    continue;
+                }
+                let created = repair(&fixture).unwrap().trust.created;
+                assert_eq!(created.is_empty(), has_cas && !has_missed(role));
+                assert_repaired(&fixture, &before);
+                assert_eq!(is_trusted(&fixture, "alice"), !has_missed(CaRole::Operator));
+            }
+        }
+    }
+
+    #[test]
+    fn either_of_two_copies_that_have_replaced_the_same_ca_restores_trust() {
+        for role in CaRole::ALL {
+            let mut fixture = stopped_cluster();
+            let mut other = copy_of_keys(&fixture);
+            // The first copy reaches only n1, and the second only the other hosts.
+            for away in [&["n2", "n3"][..], &["n1"]] {
+                let away = Vec::from_iter(away.iter().map(ToString::to_string));
+                away.iter().for_each(|node| fixture.at(node, |host| host.offline = true));
+                let manager = fixture.manager().leaving_out(&away).unwrap();
+                manager.rotate(role, Goal::Done, &mut silent).unwrap();
+                manager.resume(Goal::Done, false, &mut silent).unwrap();
+                away.iter().for_each(|node| fixture.at(node, |host| host.offline = false));
+                switch_keys(&mut fixture, &mut other);
+            }
+            for _ in 0..2 {
+                let before = fixture.keys().trust_bundle().clone();
+                repair(&fixture).unwrap();
+                assert_repaired(&fixture, &before);
+                switch_keys(&mut fixture, &mut other);
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_retired_root_key_gets_revocations_taken_over_and_nobody_adds_a_ca() {
+        for signer in ["root", "people/bob", "people/alice"] {
+            let fixture = stopped_cluster();
+            let key = certify::load_private_key(&fixture.folder.path().join(signer)).unwrap();
+            fixture.manager().rotate(CaRole::Root, Goal::Done, &mut silent).unwrap();
+            let before = installed(&fixture);
+            let ca = |role, key: &PrivateKey| Ca {
+                role,
+                stage: CaStage::Current,
+                key: key.public_key().clone(),
+            };
+            let ca_keys = vec![ca(CaRole::Root, &key), ca(CaRole::Operator, &key)];
+            let victim = Revocation::KeyId("victim".to_owned());
+            let cas =
+                before.ca_keys.iter().filter(|it| signer == "root" || it.role != CaRole::Root);
+            let cas = cas.map(|it| Revocation::Fingerprint(fingerprint(&it.key)));
+            let revocations = cas.chain([victim.clone()]).collect();
+            let forged = Bundle { epoch: u64::MAX, ca_keys, revocations, ..before.clone() };
+            let text = forged.sign(&key).unwrap().into_bytes();
+            fixture.at("n3", |host| host.files.insert(names::BUNDLE.to_owned(), text));
+            let repair = repair(&fixture).unwrap();
+            assert_eq!(
+                repair.trust.taken_over,
+                Vec::from_iter((signer == "root").then_some(victim))
+            );
+            assert_eq!(repair.reset, ["n3"]);
+            let after = installed(&fixture);
+            assert_eq!(after.epoch, before.epoch + 1);
+            assert!(after.ca_keys.iter().all(|ca| before.ca_keys.contains(ca)));
+            let saved = fixture.at("n3", |host| host.files[names::BUNDLE].clone());
+            assert_eq!(saved, fixture.keys().bundle_file().text.into_bytes());
+        }
+    }
+
+    #[test]
+    fn neither_a_revoked_nor_an_unknown_node_key_is_certified() {
+        let fixture = stopped_cluster();
+        fixture.revoke("n2").unwrap();
+        fixture.revoke("n3").unwrap();
+        fixture.at("n3", |host| host.key = Some(key_line()));
+        fs::remove_file(fixture.folder.path().join(ca_file(CaRole::Peer))).unwrap();
+        let before = fixture.each(file(identity::PEER_CERTIFICATE));
+        assert!(repair(&fixture).err().unwrap().message.contains("never certified"));
+        let after = fixture.each(file(identity::PEER_CERTIFICATE));
+        assert_eq!([0, 1, 2].map(|at| after[at] != before[at]), [true, false, false]);
+    }
+
+    #[test]
+    fn no_ca_is_dropped_while_a_host_is_unreachable() {
+        let fixture = stopped_cluster();
+        fs::remove_file(fixture.folder.path().join(ca_file(CaRole::Peer))).unwrap();
+        let before = installed(&fixture);
+        fixture.at("n2", |host| host.offline = true);
+        assert!(repair(&fixture).err().unwrap().hint.contains("keys repair --force n2"));
+        assert_eq!((fixture.keys().trust_bundle(), &installed(&fixture)), (&before, &before));
+    }
+}

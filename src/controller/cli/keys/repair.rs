@@ -1,0 +1,48 @@
+//! `paxos-ctl keys repair`: shows the plan, asks for confirmation, and reports the result.
+
+use super::{KeysCommand, delivered_reply};
+use crate::apply::rotation::commands::KeyManager;
+use crate::apply::rotation::repair::REPAIR;
+use crate::cli::ctl::audit::journaled;
+use crate::cli::ctl::deploy::confirm;
+use crate::cli::ctl::plan::steps_text;
+use crate::cli::ctl::progress::reporter;
+use crate::cli::ctl::reply::Reply;
+use crate::cli::output;
+use crate::wire::error::Failure;
+use crate::wire::show::escape::harmless;
+use crate::wire::words::request::Format;
+use serde_json::json;
+
+impl KeysCommand<'_> {
+    pub(super) fn repair(self, yes: bool) -> Result<Reply, Failure> {
+        let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+        let issuer = manager.open_issuer()?;
+        let repair = manager.plan_repair(&issuer)?;
+        let mut holders = repair.holders.describe(self.cluster);
+        if !holders.is_empty() {
+            holders.insert_str(0, "after the repair, these users need new files:\n");
+        }
+        let changes = repair.changes();
+        let plan = harmless(&(steps_text(&changes, &self.cluster.topology.cluster) + &holders));
+        match self.format {
+            Format::Table => _ = output::stdout(plan.as_bytes()),
+            Format::Json if !yes => output::stderr(plan.as_bytes()),
+            Format::Json => {}
+        }
+        if !yes {
+            confirm()?;
+        }
+        let delivered =
+            journaled(self.cluster, REPAIR, &[], &mut reporter(self.format), |on_step| {
+                let delivered = manager.repair(issuer, &repair, on_step)?;
+                manager.deliver_to_sidecars(on_step).map(|()| delivered)
+            })?;
+        let epoch = self.cluster.existing_keys()?.trust_bundle().epoch;
+        let json = json!({"epoch": epoch, "steps": changes, "holders": repair.holders.names()});
+        let text = format!("trust is restored; trust bundle {epoch}\n");
+        let mut reply = delivered_reply(text, json, &delivered);
+        reply.text.push_str(&holders);
+        Ok(reply)
+    }
+}

@@ -1,0 +1,186 @@
+//! Decides how the root key restores trust after CA keys were lost, or copies of the keys directory
+//! have diverged. The repaired trust bundle has every verified revocation, and one CA per role.
+//!
+//! A CA stays only if its private key is available here, so a host cannot add one.
+
+use super::ca_stages::restage;
+use super::merge::merge;
+use super::{ClusterKeys, Issuer, KeysError};
+use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
+use crate::transport::pki::certify::PublicKey;
+use crate::transport::pki::identity::TrustError;
+use crate::transport::pki::revocations::merged_revocations;
+use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+/// The changes that a repair makes to the trust bundle.
+pub(crate) struct TrustRepair {
+    /// The repaired bundle, except that it lacks the new CAs and lists the dropped ones as
+    /// `Retiring`.
+    bundle: Bundle,
+    pub(crate) root: PublicKey,
+    /// The roles that get a new CA.
+    pub(crate) created: Vec<CaRole>,
+    /// The CAs that the repair revokes, by fingerprint.
+    pub(crate) dropped: BTreeMap<String, CaRole>,
+    /// The revocations that only a retired root key has signed.
+    pub(crate) taken_over: Vec<Revocation>,
+}
+
+/// Who has signed a bundle that does not verify.
+pub(crate) enum Signer {
+    /// A root key that is revoked. It may have been stolen since.
+    Retired(Bundle),
+    /// A root key that replaces the local one, according to the bundle. `is_proven` is set if a
+    /// verified bundle lists that key.
+    Successor {
+        is_proven: bool,
+    },
+    Unknown,
+}
+
+impl TrustRepair {
+    pub(crate) fn epoch(&self) -> u64 {
+        self.bundle.epoch
+    }
+
+    /// Returns whether the nodes stop trusting a CA of this role.
+    pub(crate) fn changes(&self, role: CaRole) -> bool {
+        self.created.contains(&role) || self.dropped.values().any(|it| *it == role)
+    }
+
+    /// Adds the revocations of bundles that retired root keys have signed, except for those of the
+    /// root key and the CAs that stay.
+    pub(crate) fn take_over(&mut self, retired: &[Bundle]) {
+        let staying = self.bundle.ca_keys.iter().filter(|ca| ca.stage == CaStage::Current);
+        let staying: Vec<_> =
+            staying.map(|ca| Revocation::Fingerprint(fingerprint(&ca.key))).collect();
+        let mut all =
+            merged_revocations(&Vec::from_iter([&self.bundle].into_iter().chain(retired)));
+        all.retain(|line| !staying.contains(line));
+        let known: HashSet<&Revocation> = self.bundle.revocations.iter().collect();
+        self.taken_over = all.iter().filter(|line| !known.contains(line)).cloned().collect();
+        self.bundle.revocations = all;
+    }
+}
+
+impl ClusterKeys {
+    /// Classifies a bundle that is not among the `verified` ones. `root` signs the repair.
+    pub(crate) fn signer_of(
+        &self,
+        signed: &str,
+        verified: &[&Bundle],
+        root: &PublicKey,
+    ) -> Result<Signer, KeysError> {
+        let claimed = Bundle::verify_self_signed(signed);
+        let Some(claimed) = claimed.filter(|it| it.cluster_id == self.cluster_id()) else {
+            return Ok(Signer::Unknown);
+        };
+        let signers = claimed.ca_keys(CaRole::Root).filter(|it| Bundle::verify(signed, it).is_ok());
+        let signers: BTreeSet<String> = signers.map(fingerprint).collect();
+        let known = [&[&self.bundle], verified].concat();
+        // A bundle does not say what a revoked key was for. Exclude the keys of nodes and users.
+        let issued = self.issued()?;
+        let is_retired = |print: &String| {
+            known.iter().any(|it| it.revokes_key(print).is_some())
+                && issued.iter().all(|it| it.key != *print)
+        };
+        Ok(if signers.iter().any(is_retired) {
+            Signer::Retired(claimed)
+        } else if claimed.revokes_key(&fingerprint(root)).is_some() {
+            let mut listed = known.iter().flat_map(|it| it.ca_keys(CaRole::Root));
+            Signer::Successor { is_proven: listed.any(|it| signers.contains(&fingerprint(it))) }
+        } else {
+            Signer::Unknown
+        })
+    }
+}
+
+impl Issuer {
+    /// Plans the repair, and writes nothing. `verified` has the hosts' verified bundles. Fails if
+    /// no unrevoked root key is available.
+    pub(crate) fn plan_repair(&self, verified: &[&Bundle]) -> Result<TrustRepair, KeysError> {
+        let local = &self.keys.bundle;
+        let mut bundle =
+            merge(local, &self.keys.history()?, verified).unwrap_or_else(|it| *it.merged);
+        let known = [&[local], verified].concat();
+        bundle.epoch = known.iter().map(|it| it.epoch).max().unwrap_or_default().saturating_add(1);
+
+        let roots = bundle.roots(&self.keys.root);
+        let root = self.first_available(CaRole::Root, &roots)?.unwrap_or(roots[0]).clone();
+        let print = fingerprint(&root);
+        if bundle.revokes_key(&print).is_some() {
+            let next = "use the keys directory that has replaced it";
+            return Err(KeysError::RevokedKey { name: "the root".to_owned(), print, next });
+        }
+        self.signers.find(CaRole::Root, &root)?;
+        let mut created = Vec::new();
+        for role in CaRole::ALL {
+            let kept = match role {
+                CaRole::Root => Some(root.clone()),
+                _ => self.first_available(role, &Vec::from_iter(bundle.ca_keys(role)))?.cloned(),
+            };
+            restage(&mut bundle, role, |_| Some(CaStage::Retiring));
+            match kept {
+                Some(key) => {
+                    bundle.ca_keys.retain(|ca| ca.key.key_data() != key.key_data());
+                    bundle.ca_keys.push(Ca { role, stage: CaStage::Current, key });
+                }
+                None => created.push(role),
+            }
+        }
+        let stays = |ca: &Ca| {
+            bundle.ca_keys(ca.role).next().is_some_and(|it| it.key_data() == ca.key.key_data())
+                && !created.contains(&ca.role)
+        };
+        let unused = known.iter().flat_map(|it| &it.ca_keys).filter(|ca| !stays(ca));
+        let mut dropped: BTreeMap<_, _> =
+            unused.map(|ca| (fingerprint(&ca.key), ca.role)).collect();
+        dropped.retain(|print, _| known.iter().all(|it| it.revokes_key(print).is_none()));
+        let unrevoked = dropped.keys().filter(|print| bundle.revokes_key(print).is_none());
+        let lines = Vec::from_iter(unrevoked.cloned().map(Revocation::Fingerprint));
+        bundle.revocations.extend(lines);
+        Ok(TrustRepair { bundle, root, created, dropped, taken_over: Vec::new() })
+    }
+
+    /// Returns the first of `keys` whose private key is available. A missing or damaged file counts
+    /// as a lost key, but a file with a passphrase does not.
+    fn first_available<'a>(
+        &self,
+        role: CaRole,
+        keys: &[&'a PublicKey],
+    ) -> Result<Option<&'a PublicKey>, KeysError> {
+        for key in keys {
+            match self.signers.find(role, key) {
+                Ok(_) => return Ok(Some(key)),
+                Err(KeysError::NoSigner { .. } | KeysError::Load(TrustError::Malformed { .. })) => {
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Creates the new CAs, and returns the signed bundle for [`Issuer::finish_repair`].
+    ///
+    /// Until that call, the issuer also trusts the CAs that are being dropped, so that the caller
+    /// can reissue their certificates. That state exists only in memory.
+    pub(crate) fn begin_repair(&mut self, repair: &TrustRepair) -> Result<String, KeysError> {
+        let mut bundle = repair.bundle.clone();
+        self.keys = self.keys.with_bundle(bundle.clone(), None);
+        for role in repair.created.iter().copied() {
+            self.discard_used_successor(role)?;
+            let key = self.create_successor(role)?;
+            bundle.ca_keys.push(Ca { role, stage: CaStage::Current, key });
+        }
+        self.keys = self.keys.with_bundle(bundle.clone(), None);
+        bundle.ca_keys.retain(|ca| ca.stage == CaStage::Current);
+        self.sign(&bundle)
+    }
+
+    /// Saves the repaired bundle, and removes the files of the dropped CAs.
+    pub(crate) fn finish_repair(&mut self, signed: &str) -> Result<(), KeysError> {
+        self.adopt(signed)?;
+        CaRole::ALL.into_iter().try_for_each(|role| self.settle(role))
+    }
+}

@@ -4,6 +4,7 @@
 //! No step may depend on typing speed, so the English pages are typed slowly and the Portuguese
 //! pages are pasted. `tests/library/docs` checks that both languages have the same commands.
 
+mod departure;
 mod shell;
 mod transcript;
 

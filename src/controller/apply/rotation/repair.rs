@@ -115,6 +115,7 @@ impl KeyManager<'_> {
         trust.take_over(&retired);
         if CaRole::ALL.into_iter().any(|role| trust.changes(role)) {
             self.must_reach_all(reached)?;
+            self.must_list_all_members()?;
         }
         Ok(Repair { trust, reset, holders: Holders::default() })
     }

@@ -153,7 +153,7 @@ struct Task<'a, N> {
     class: Class,
     deadline: Instant,
     /// The date that all attempts of a write carry. See `rpc::dates`.
-    sent_after: OnceLock<ClusterTime>,
+    sent_after: &'a OnceLock<ClusterTime>,
 }
 
 impl<N: Opens> Task<'_, N> {
@@ -170,7 +170,7 @@ impl<N: Opens> Task<'_, N> {
         let mut dated = None;
         if needs_date {
             let limit = late_after.unwrap_or(left);
-            dated = Box::pin(client.dated(call, &self.sent_after, limit)).await;
+            dated = Box::pin(client.dated(call, self.sent_after, limit)).await;
         }
         // Use the separate channel for renewals if it opens in time, and the main one otherwise.
         if class == Class::Renewal {
@@ -270,9 +270,13 @@ struct Results {
 }
 
 impl<'a, N: Opens> Attempts<'a, N> {
-    pub(super) fn new(cluster: &'a Cluster<N>, call: &'a ClientRequest, timeout: Duration) -> Self {
+    pub(super) fn new(
+        cluster: &'a Cluster<N>,
+        call: &'a ClientRequest,
+        sent_after: &'a OnceLock<ClusterTime>,
+        timeout: Duration,
+    ) -> Self {
         let deadline = Instant::now() + timeout;
-        let sent_after = OnceLock::new();
         let task = Task { cluster, call, class: Class::of(call), deadline, sent_after };
         Attempts { task, timeout, results: Results::default() }
     }

@@ -19,11 +19,11 @@ use crate::transport::client::Connection;
 use crate::transport::settings::Settings;
 use crate::wire::client_request::{ClientRequest, Response};
 use crate::wire::error::Failure;
-use crate::wire::rpc::ClusterId;
+use crate::wire::rpc::{ClusterId, ClusterTime};
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -318,7 +318,18 @@ impl<N: Opens> Cluster<N> {
     /// * `no_quorum` in all other cases.
     #[doc(hidden)]
     pub async fn send(&self, call: &ClientRequest, timeout: Duration) -> Result<Response, Failure> {
-        Attempts::new(self, call, timeout).run().await
+        Attempts::new(self, call, &OnceLock::new(), timeout).run().await
+    }
+
+    /// Like [`Cluster::send`], but a write carries the date in `sent_after`, which is set if it is
+    /// empty.
+    pub(super) async fn send_dated(
+        &self,
+        call: &ClientRequest,
+        sent_after: &OnceLock<ClusterTime>,
+        timeout: Duration,
+    ) -> Result<Response, Failure> {
+        Attempts::new(self, call, sent_after, timeout).run().await
     }
 
     /// Returns whether all configured nodes, or all discovered nodes, rejected the key on their

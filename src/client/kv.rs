@@ -19,7 +19,7 @@ use crate::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
 };
 use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{self, ClusterId};
+use crate::wire::rpc::{self, ClusterId, ClusterTime};
 use crate::wire::show::answer::Record;
 use crate::wire::words::request::{TIMEOUT_DEFAULT, parse_id};
 use bytes::Bytes;
@@ -341,17 +341,29 @@ impl Client {
         call: &mut ClientRequest,
         timeout: Duration,
     ) -> Result<Response, Failure> {
+        self.send_dated(call, &OnceLock::new(), timeout).await
+    }
+
+    /// Like `send`, but keeps the date of the write's first attempt in `sent_after`. A caller that
+    /// repeats the write must pass the same date, so that the cluster can recognize a late copy.
+    #[doc(hidden)]
+    pub async fn send_dated(
+        &self,
+        call: &mut ClientRequest,
+        sent_after: &OnceLock<ClusterTime>,
+        timeout: Duration,
+    ) -> Result<Response, Failure> {
         call.check()?;
         if let Some(discovery) = &self.discovery {
             discovery.get_or_init(|| members::start_discovery(Arc::downgrade(&self.cluster)));
         }
         if call.is_retryable() {
-            return self.cluster.send(call, timeout).await;
+            return self.cluster.send_dated(call, sent_after, timeout).await;
         }
         let started = Instant::now();
         if let Some(numbered) = self.session.next(started) {
             call.request_id = Some(numbered.id());
-            let result = self.cluster.send(call, timeout).await;
+            let result = self.cluster.send_dated(call, sent_after, timeout).await;
             match result.as_ref().map_err(|failure| failure.code) {
                 // Nothing was written, so retry below with a random request id.
                 Err(Code::SessionExpired) => numbered.end_session(),
@@ -369,7 +381,7 @@ impl Client {
             }
         }
         call.request_id = Some(random_id());
-        self.cluster.send(call, timeout.saturating_sub(started.elapsed())).await
+        self.cluster.send_dated(call, sent_after, timeout.saturating_sub(started.elapsed())).await
     }
 }
 

@@ -102,4 +102,20 @@ mod tests {
             dates = three_attempts => assert_eq!(dates, [Some(5), None, Some(5)]),
         }
     }
+
+    #[tokio::test]
+    async fn a_repeat_through_another_client_keeps_the_first_date() {
+        let (dates, mut received) = mpsc::channel(8);
+        let delete = Request::Delete { key: "k".into(), condition: Condition::Always };
+        let call = ClientRequest { request_id: Some("id".to_owned()), ..delete.into() };
+        let first = OnceLock::new();
+        for time in [5, 9] {
+            let cluster = Cluster::new(vec![Node { version: 8, time, dates: dates.clone() }]);
+            let sending = cluster.send_dated(&call, &first, Duration::from_secs(60));
+            tokio::select! {
+                result = sending => panic!("{result:?}"),
+                date = received.recv() => assert_eq!(date, Some(Some(5))),
+            }
+        }
+    }
 }

@@ -38,7 +38,7 @@ use arc_swap::ArcSwap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::Notify;
 
@@ -337,10 +337,11 @@ impl Cluster {
         // Holds the `unknown_outcome` error of an earlier attempt, whose write may have been
         // applied.
         let mut unknown = None;
+        let sent_after = OnceLock::new();
         loop {
             let (login, had_id) = (self.login.load_full(), call.request_id.is_some());
             let client = self.client_of(&login, user);
-            let outcome = client.send(call, left).await;
+            let outcome = client.send_dated(call, &sent_after, left).await;
             // Record the ID of the cluster that responded. Only a success or a failed condition
             // proves that there was a response. Skip lease renewals, because the client does not
             // update its cluster ID for them.

@@ -115,6 +115,12 @@ impl SshHandler {
         throttled!(info, source = %self.source, principal, "refused: {what}");
     }
 
+    /// Rejects a request on the channel `id`.
+    fn refuse(&self, id: ChannelId, what: &str, session: &mut Session) -> Result<(), russh::Error> {
+        self.not_offered(what);
+        session.channel_failure(id)
+    }
+
     /// Accepts an exec, shell or subsystem request, and passes it to the node's session handler.
     fn start_session(
         &mut self,
@@ -128,13 +134,12 @@ impl SshHandler {
         let is_sample =
             matches!(&request, ExecRequest::Subsystem(name) if name == SAMPLE_SUBSYSTEM);
         if matches!(principal, Principal::Node { .. }) && !is_sample {
-            self.not_offered("a node's certificate may only open links between nodes");
-            return session.channel_failure(id);
+            let what = "a node's certificate may only open links between nodes";
+            return self.refuse(id, what, session);
         }
         let channel = self.channels.get_mut(&id);
         let Some((channel, write)) = channel.and_then(|c| c.write.take().map(|w| (c, w))) else {
-            self.not_offered("a second request on one channel");
-            return session.channel_failure(id);
+            return self.refuse(id, "a second request on one channel", session);
         };
         // Subsystems carry binary frames, so they bypass the terminal even if there is one.
         let is_text = !matches!(request, ExecRequest::Subsystem(_));
@@ -172,13 +177,11 @@ impl SshHandler {
         session: &mut Session,
     ) -> Result<(), russh::Error> {
         let Some(Principal::Node { id: from }) = self.principal else {
-            self.not_offered("only nodes may open links between nodes");
-            return session.channel_failure(id);
+            return self.refuse(id, "only nodes may open links between nodes", session);
         };
         let idle = |c: &&mut ServerChannel| matches!(c.purpose, Purpose::Idle);
         let Some(channel) = self.channels.get_mut(&id).filter(idle) else {
-            self.not_offered("a second request on one channel");
-            return session.channel_failure(id);
+            return self.refuse(id, "a second request on one channel", session);
         };
         if lane == Some(Lane::Consensus) {
             self.context.peers.came_from(from, self.source.ip());
@@ -453,18 +456,18 @@ impl Handler for SshHandler {
         {
             return self.start_session(id, ExecRequest::Subsystem(name.to_string()), session);
         }
-        let refused = match name.strip_prefix(RENEWAL_SUBSYSTEM) {
-            Some(certificate) => match self.known.renew(certificate, &self.context.trust) {
-                Ok(principal) => {
-                    self.principal = Some(principal);
-                    return session.channel_success(id);
-                }
-                Err(why) => format!("a renewed certificate: {why}"),
-            },
-            None => format!("the subsystem \"{}\"", loggable(name)),
+        let Some(certificate) = name.strip_prefix(RENEWAL_SUBSYSTEM) else {
+            return self.refuse(id, &format!("the subsystem \"{}\"", loggable(name)), session);
         };
-        self.not_offered(&refused);
-        session.channel_failure(id)
+        // Use up the channel, so that the limit on channels also limits the signature checks.
+        if self.channels.get_mut(&id).and_then(|channel| channel.write.take()).is_none() {
+            return self.refuse(id, "a second request on one channel", session);
+        }
+        match self.known.renew(certificate, &self.context.trust) {
+            Ok(principal) => self.principal = Some(principal),
+            Err(why) => return self.refuse(id, &format!("a renewed certificate: {why}"), session),
+        }
+        session.channel_success(id)
     }
 
     async fn signal(
@@ -508,8 +511,7 @@ impl Handler for SshHandler {
         _screen: u32,
         session: &mut Session,
     ) -> Result<(), russh::Error> {
-        self.not_offered("X11 forwarding");
-        session.channel_failure(id)
+        self.refuse(id, "X11 forwarding", session)
     }
 
     async fn agent_request(

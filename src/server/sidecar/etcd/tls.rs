@@ -150,7 +150,8 @@ fn expiry(certificate: &CertificateDer<'_>) -> Option<u64> {
 }
 
 /// Verifies a client's `chain` again whenever the TLS files change or one of its certificates
-/// expires. Returns what is wrong with the client's certificate once it is refused.
+/// expires. The expiry of a CA in the CA file counts as a change of the files. Returns what is
+/// wrong with the client's certificate once it is refused.
 async fn until_refused(
     mut trust: watch::Receiver<LoadedTls>,
     chain: &[CertificateDer<'_>],
@@ -160,10 +161,11 @@ async fn until_refused(
         let next = expiries.first().copied().unwrap_or(u64::MAX);
         tokio::select! {
             Ok(()) = trust.changed() => {}
-            () = sleep_until_unix_time(next) => {
-                expiries.pop_first();
-            }
+            () = sleep_until_unix_time(next) => {}
         }
+        // One verification covers all past expiries, however many the client's chain has.
+        let now = UnixTime::now().as_secs();
+        expiries.retain(|expiry| *expiry > now);
         let clients = trust.borrow().clients.clone();
         if let Some(Err(error)) = clients.map(|verifier| verifier.verify_again(chain)) {
             return tls::fault(&error).unwrap_or_else(|| format!("is not accepted: {error}"));

@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 
@@ -37,9 +38,9 @@ struct Contents {
     identity: (Pem, Pem),
     authorities: Option<Pem>,
     revocations: Option<Pem>,
-    /// The number of client CAs that were valid at the last reload. It is used to rebuild the TLS
-    /// configuration when a CA expires, even though the file has not changed.
-    signers: usize,
+    /// The client CAs that were valid at the last reload. When one expires, the TLS configuration
+    /// is rebuilt and open connections are verified again, even though the file has not changed.
+    signers: Vec<CertificateDer<'static>>,
 }
 
 fn identity(files: &TlsFiles) -> Result<(Pem, Pem), String> {
@@ -70,7 +71,7 @@ impl Contents {
     fn read(files: TlsFiles) -> Result<Contents, String> {
         let authorities = optional(files.client_ca.as_deref())?;
         Ok(Contents {
-            signers: authorities.as_ref().map_or(0, |file| file.signers().len()),
+            signers: authorities.as_ref().map(Pem::signers).unwrap_or_default(),
             identity: identity(&files)?,
             revocations: optional(files.client_crl.as_deref())?,
             authorities,
@@ -96,9 +97,9 @@ impl Contents {
             }),
             replace(revocations, list, |_, new| new.as_ref().map(Pem::revocations).transpose()),
         ];
-        let signers = authorities.as_ref().map_or(0, |file| file.signers().len());
-        let has_changed =
-            std::mem::replace(&mut self.signers, signers) != signers || results.contains(&Ok(true));
+        let signers = authorities.as_ref().map(Pem::signers).unwrap_or_default();
+        let has_changed = signers != self.signers || results.contains(&Ok(true));
+        self.signers = signers;
         (has_changed.then(|| self.trust().ok()).flatten(), results.map(Result::err))
     }
 

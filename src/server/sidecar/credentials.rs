@@ -15,7 +15,8 @@ pub(super) struct Credentials {
     /// For each identity, everything that determines its permissions: a certificate's principals
     /// and critical options, or the fingerprint of a plain key.
     pub(super) grants: BTreeSet<BTreeSet<String>>,
-    /// For each identity, the key ID without its serial number, or the fingerprint of a plain key.
+    /// For each identity, what determines its user name: see [`user_of`]. For a plain key, this is
+    /// the fingerprint.
     pub(super) users: BTreeSet<String>,
 }
 
@@ -47,14 +48,26 @@ impl Credentials {
         let options = certificate.critical_options().iter();
         let options = options.map(|(name, value)| format!("{name}={value}"));
         self.grants.insert(certificate.valid_principals().iter().cloned().chain(options).collect());
-        let (id, serial) = (certificate.key_id(), format!("/{}", certificate.serial()));
-        self.users.insert(id.strip_suffix(&serial).unwrap_or(id).to_owned());
+        self.users.insert(user_of(certificate));
     }
 
     fn add_key(&mut self, fingerprint: String) {
         self.grants.insert(BTreeSet::from([fingerprint.clone()]));
         self.users.insert(fingerprint);
     }
+}
+
+/// Returns a text that is equal for two certificates only if they belong to the same user.
+///
+/// The cluster's own CA appends the serial number to the key ID. The nodes name a user of an
+/// external CA after that CA and the whole key ID.
+fn user_of(certificate: &Certificate) -> String {
+    let id = certificate.key_id();
+    if is_company_user(certificate) {
+        let ca = certify::print(&certificate.signature_key().clone().into());
+        return format!("ca:{ca}/{id}");
+    }
+    id.strip_suffix(&format!("/{}", certificate.serial())).unwrap_or(id).to_owned()
 }
 
 /// Returns the user (tenant) name under which the cluster knows the sidecar. The name can be read

@@ -139,6 +139,22 @@ async fn a_connection_is_closed_when_its_certificate_expires_unless_that_was_ren
 }
 
 #[tokio::test]
+async fn revoking_the_certificate_of_the_login_closes_a_renewed_connection() {
+    let pki = TestPki::new();
+    let node = TestNode::start(&pki, 1, without_timeouts()).await;
+    let alice = pki.user("alice");
+    let connection = node.dial_as(&alice).await.unwrap();
+    let mut channel = start_echo(&connection).await;
+    for _ in 0..2 {
+        assert!(connection.renew(&pki.next_certificate(key_of(&alice), "alice")).await);
+    }
+    assert_echoes(&mut channel).await;
+    let started = Instant::now();
+    pki.revoke(&[Revocation::KeyId(key_id("alice"))]);
+    assert_closed(&mut channel, started).await;
+}
+
+#[tokio::test]
 async fn only_a_valid_certificate_for_the_same_key_and_user_renews_a_connection() {
     let pki = TestPki::new();
     let node = TestNode::start(&pki, 1, without_timeouts()).await;

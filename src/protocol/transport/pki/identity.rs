@@ -110,7 +110,7 @@ pub struct ListedKey {
 /// The CAs, keys and revocations that this node trusts. Immutable.
 #[derive(Debug, Clone)]
 pub struct Trust {
-    bundle: Bundle,
+    pub(super) bundle: Bundle,
     /// The users who may log in with a plain key.
     pub(super) people: BTreeMap<KeyData, ListedKey>,
     accounts: Accounts,

@@ -20,7 +20,9 @@
 //! Each connection keeps a copy of its key or certificate for these checks. The checks cost little,
 //! because the `Trust` rarely changes.
 
+use super::bundle::CaRole;
 use super::identity::{Principal, Refusal, Trust};
+use super::logins::is_company_user;
 use arc_swap::ArcSwap;
 use russh::keys::{Certificate, PublicKey};
 use std::fmt;
@@ -125,6 +127,8 @@ pub(crate) struct ClientLogin {
     pub(crate) source: IpAddr,
     pub(crate) at: SystemTime,
     pub(crate) principal: Principal,
+    /// The certificate with which the client has logged in, if a renewal has replaced it.
+    first: Option<Box<Certificate>>,
 }
 
 /// How often to check the wall clock while waiting for an expiry. A single sleep would be wrong if
@@ -142,6 +146,15 @@ pub async fn sleep_until_unix_time(seconds: u64) {
 }
 
 impl ClientLogin {
+    pub(crate) fn new(
+        credential: Credential,
+        source: IpAddr,
+        at: SystemTime,
+        principal: Principal,
+    ) -> ClientLogin {
+        ClientLogin { credential, source, at, principal, first: None }
+    }
+
     /// Waits until a user's certificate expires. For a node or a plain key, this waits forever.
     pub(crate) async fn until_expired(&self) {
         match (&self.credential, &self.principal) {
@@ -154,19 +167,21 @@ impl ClientLogin {
 
     /// Returns this login with `certificate` in place of the user's current certificate.
     ///
-    /// The certificate must be for the key with which the client has logged in, so the client gains
-    /// nothing that a new login would not give it. The name and the permissions must not change,
-    /// because the connection's running commands keep theirs.
+    /// The certificate must be for the key with which the client has logged in. The name and the
+    /// permissions must not change, because the connection's running commands keep theirs.
+    ///
+    /// Unlike a new login, this does not prove that the client still has the private key. Revoking
+    /// the certificate of the login therefore closes the connection even after a renewal.
     pub(crate) fn renewed(
         &self,
         certificate: Certificate,
         trust: &Trust,
         now: SystemTime,
     ) -> Result<ClientLogin, RenewalError> {
-        match &self.credential {
-            Credential::Certificate(old) if old.public_key() == certificate.public_key() => {}
+        let old = match &self.credential {
+            Credential::Certificate(old) if old.public_key() == certificate.public_key() => old,
             _ => return Err(RenewalError::OtherKey),
-        }
+        };
         let principal = trust.accept_certificate(&certificate, self.source, now)?;
         let mut expected = self.principal.clone();
         let Principal::Person { serial, .. } = &mut expected else {
@@ -177,7 +192,20 @@ impl ClientLogin {
             return Err(RenewalError::OtherAccess);
         }
         let credential = Credential::Certificate(Box::new(certificate));
-        Ok(ClientLogin { credential, source: self.source, at: now, principal })
+        let first = Some(self.first.as_ref().unwrap_or(old).clone());
+        Ok(ClientLogin { credential, source: self.source, at: now, principal, first })
+    }
+
+    /// Returns whether the certificate that renewals have replaced is revoked by its serial number
+    /// or key ID. Its CA is not checked, because a rotation revokes the old CA.
+    fn is_first_revoked(&self, trust: &Trust) -> bool {
+        let Some(first) = &self.first else { return false };
+        // A renewal by an external CA keeps the key ID, and its serial numbers are its own.
+        !is_company_user(first)
+            && trust
+                .bundle
+                .revokes_issue(CaRole::Operator, first.serial(), first.key_id())
+                .is_some()
     }
 }
 
@@ -200,6 +228,9 @@ impl Login for ClientLogin {
     }
 
     fn verify(&self, trust: &Trust, time: SystemTime) -> Result<(), String> {
+        if self.is_first_revoked(trust) {
+            return Err("the certificate with which it has logged in is revoked".to_owned());
+        }
         match self.credential.verify(trust, self.source, time) {
             Ok(principal) if principal == self.principal => Ok(()),
             Ok(_) => Err("its certificate now maps to a different name or permissions".to_owned()),

@@ -94,8 +94,7 @@ impl SshHandler {
             Ok(principal) => {
                 debug!(source = %self.source, %presented, ?principal, "authenticated");
                 self.principal = Some(principal.clone());
-                let source = self.source.ip();
-                self.login = Some(ClientLogin { credential: proof, source, at: now, principal });
+                self.login = Some(ClientLogin::new(proof, self.source.ip(), now, principal));
                 Auth::Accept
             }
             Err(reason) => {

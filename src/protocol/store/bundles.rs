@@ -52,15 +52,23 @@ fn root_keys(signed: &[u8]) -> BTreeSet<&[u8]> {
 ///
 /// A bundle is needed if it is recent, or if it is the first or the last to link its root keys.
 /// Every revocation during a root key rotation publishes another bundle with the same root keys.
-pub fn obsolete(kept: &[Bytes]) -> Vec<usize> {
-    let roots: Vec<_> = kept.iter().map(|signed| root_keys(signed)).collect();
-    let is_link = |index: usize| {
-        let own = &roots[index];
-        let is_repeated = roots[..index].contains(own) && roots[index + 1..].contains(own);
+///
+/// Each bundle is given with its epoch. A bundle that is published again counts once, at its first
+/// position, so that its copies cannot displace other bundles.
+pub fn obsolete(kept: &[(u64, Bytes)]) -> Vec<usize> {
+    let is_copy = |index: usize| kept[..index].contains(&kept[index]);
+    let distinct: Vec<usize> = (0..kept.len()).filter(|index| !is_copy(*index)).collect();
+    let roots: Vec<_> = distinct.iter().map(|index| root_keys(&kept[*index].1)).collect();
+    let is_link = |place: usize| {
+        let own = &roots[place];
+        let is_repeated = roots[..place].contains(own) && roots[place + 1..].contains(own);
         own.len() > 1 && !is_repeated
     };
-    let old = 0..kept.len().saturating_sub(RECENT_BUNDLES);
-    old.rev().filter(|index| !is_link(*index)).collect()
+    let is_needed = |index: usize| match distinct.binary_search(&index) {
+        Ok(place) => place + RECENT_BUNDLES >= distinct.len() || is_link(place),
+        Err(_) => false,
+    };
+    (0..kept.len()).rev().filter(|index| !is_needed(*index)).collect()
 }
 
 /// Returns the index of the bundle to evict from `kept`, which is ordered oldest first.
@@ -142,7 +150,8 @@ impl<E: Engine> Writer<'_, E> {
             return;
         }
         let kept: Vec<_> = self.range(Space::Bundles, Bound::Unbounded).collect();
-        for index in obsolete(&Vec::from_iter(kept.iter().map(signed_in))) {
+        let bundles: Vec<_> = kept.iter().map(|(_, row)| decode_bundle(row.clone())).collect();
+        for index in obsolete(&bundles) {
             self.delete(Space::Bundles, &kept[index].0);
         }
     }

@@ -130,8 +130,7 @@ impl DueSnapshots {
 
     fn drop_obsolete_bundles(&mut self) {
         if self.cluster_version >= FEW_BUNDLES_VERSION {
-            let kept: Vec<Bytes> = self.bundles.iter().map(|(_, signed)| signed.clone()).collect();
-            for index in obsolete(&kept) {
+            for index in obsolete(self.bundles.make_contiguous()) {
                 self.bundles.remove(index);
             }
         }
@@ -303,5 +302,9 @@ mod tests {
         assert_eq!(epochs(&due), [3, 4, 5]);
         due.published(6, &signed);
         assert_eq!(epochs(&due), [4, 5, 6]);
+        for epoch in [6, 6, 4, 6] {
+            due.published(epoch, &signed);
+            assert_eq!(epochs(&due), [4, 5, 6], "a copy has displaced a bundle");
+        }
     }
 }

@@ -6,7 +6,13 @@
 
 use super::endpoint::AskError;
 use crate::transport::client::{ClientIdentity, Connection};
+use crate::transport::pki::certify::Certificate;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+/// The pauses, in seconds, before a refused certificate is presented again. A node may refuse it at
+/// first, for example because the node has not loaded a new CA yet.
+const RETRY_PAUSES: [u64; 6] = [1, 2, 4, 8, 16, 32];
 
 /// All connections of the clients that were created with this group.
 #[derive(Default)]
@@ -16,6 +22,8 @@ pub struct ConnectionGroup(Mutex<State>);
 struct State {
     is_closed: bool,
     connections: Vec<Weak<Connection>>,
+    /// The task that presents the newest certificate again where it was refused.
+    retries: Option<tokio::task::JoinHandle<()>>,
 }
 
 impl ConnectionGroup {
@@ -33,12 +41,20 @@ impl ConnectionGroup {
         }
     }
 
-    /// Presents the renewed certificate of `identity` on every connection. A connection on which
-    /// that fails stays open until its old certificate expires.
+    /// Presents the renewed certificate of `identity` on every connection. Where that fails, it is
+    /// retried in the background for about a minute. If that fails too, the connection stays open
+    /// until its old certificate expires.
     pub async fn renew(&self, identity: &ClientIdentity) {
         let Some(certificate) = identity.certificate() else { return };
-        let open: Vec<_> = self.lock().connections.iter().filter_map(Weak::upgrade).collect();
-        futures::future::join_all(open.iter().map(|it| it.renew(certificate))).await;
+        // A retry must not replace this certificate with the previous one.
+        if let Some(retries) = self.lock().retries.take() {
+            retries.abort();
+        }
+        let all = self.lock().connections.clone();
+        let refused = present(all, certificate).await;
+        if !refused.is_empty() {
+            self.lock().retries = Some(tokio::spawn(retry(refused, certificate.clone())));
+        }
     }
 
     pub fn is_closed(&self) -> bool {
@@ -55,6 +71,34 @@ impl ConnectionGroup {
         state.connections.retain(|weak| weak.strong_count() > 0);
         state.connections.push(Arc::downgrade(connection));
         Ok(())
+    }
+}
+
+/// Presents `certificate` on the connections that still exist. Returns those on which that failed.
+async fn present(
+    connections: Vec<Weak<Connection>>,
+    certificate: &Certificate,
+) -> Vec<Weak<Connection>> {
+    let mut attempts = Vec::new();
+    for connection in connections.iter().filter_map(Weak::upgrade) {
+        attempts.push(async move {
+            if connection.renew(certificate).await {
+                None
+            } else {
+                Some(Arc::downgrade(&connection))
+            }
+        });
+    }
+    futures::future::join_all(attempts).await.into_iter().flatten().collect()
+}
+
+async fn retry(mut refused: Vec<Weak<Connection>>, certificate: Certificate) {
+    for pause in RETRY_PAUSES {
+        tokio::time::sleep(Duration::from_secs(pause)).await;
+        refused = present(refused, &certificate).await;
+        if refused.is_empty() {
+            return;
+        }
     }
 }
 

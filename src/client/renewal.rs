@@ -5,7 +5,8 @@
 //! its certificate file, and presents each new certificate on the connection that it already has.
 
 use super::ssh_config::Node;
-use crate::transport::client::Connection;
+use crate::transport::client::{ClientIdentity, Connection};
+use crate::transport::pki::certify::Certificate;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -17,16 +18,24 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// node has not loaded a new CA yet. Each attempt uses one of the connection's limited channels.
 const ATTEMPTS_MAX: u32 = 10;
 
-/// Spawns a task that keeps the certificate of `connection` up to date with the files of `node`,
-/// until the connection is dropped.
+/// Spawns tasks that keep the certificate of `connection` up to date with the files of `node`,
+/// until the connection is dropped. Any of the identities may have logged in, so each certificate
+/// is followed. The node refuses those for other keys.
 pub(super) fn follow_files(connection: &Arc<Connection>, node: &Node) {
-    if node.has_files() && node.identity.certificate().is_some() {
-        tokio::spawn(poll_files(Arc::downgrade(connection), node.clone()));
+    if node.has_files() {
+        for index in 0..certificates(node).count() {
+            tokio::spawn(poll_files(Arc::downgrade(connection), node.clone(), index));
+        }
     }
 }
 
-async fn poll_files(connection: Weak<Connection>, node: Node) {
-    let Some(mut in_use) = node.identity.certificate().cloned() else { return };
+/// Returns the certificates of the main identity and of the fallback identities.
+fn certificates(node: &Node) -> impl Iterator<Item = &Certificate> {
+    std::iter::once(&node.identity).chain(&node.others).filter_map(ClientIdentity::certificate)
+}
+
+async fn poll_files(connection: Weak<Connection>, node: Node, index: usize) {
+    let Some(mut in_use) = certificates(&node).nth(index).cloned() else { return };
     let mut offered = in_use.clone();
     let mut attempts = 0;
     loop {
@@ -36,7 +45,7 @@ async fn poll_files(connection: Weak<Connection>, node: Node) {
         let interval = left.map_or(POLL_INTERVAL_MAX, |left| left / 4);
         tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         let Some(connection) = connection.upgrade() else { return };
-        let Some(newest) = node.reread().identity.certificate().cloned() else { continue };
+        let Some(newest) = certificates(&node.reread()).nth(index).cloned() else { continue };
         if newest != offered {
             offered = newest;
             attempts = 0;

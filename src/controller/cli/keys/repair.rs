@@ -9,7 +9,7 @@ use crate::cli::ctl::plan::steps_text;
 use crate::cli::ctl::progress::reporter;
 use crate::cli::ctl::reply::Reply;
 use crate::cli::output;
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use crate::wire::show::escape::harmless;
 use crate::wire::words::request::Format;
 use serde_json::json;
@@ -17,8 +17,8 @@ use serde_json::json;
 impl KeysCommand<'_> {
     pub(super) fn repair(self, yes: bool) -> Result<Reply, Failure> {
         let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
-        let issuer = manager.open_issuer()?;
-        let repair = manager.plan_repair(&issuer)?;
+        let mut issuer = manager.open_issuer()?;
+        let mut repair = manager.plan_repair(&issuer)?;
         let mut holders = repair.holders.describe(self.cluster);
         if !holders.is_empty() {
             holders.insert_str(0, "after the repair, these users need new files:\n");
@@ -31,7 +31,16 @@ impl KeysCommand<'_> {
             Format::Json => {}
         }
         if !yes {
+            // Others may use the keys directory and the hosts while the operator reads the plan.
+            drop(issuer);
             confirm()?;
+            issuer = manager.open_issuer()?;
+            repair = manager.plan_repair(&issuer)?;
+            if repair.changes() != changes {
+                let message = "the trust bundle has changed since the plan was made";
+                let hint = ctl_hint!("review the new plan: {}", "keys repair");
+                return Err(Failure::new(Code::Busy, message, hint));
+            }
         }
         let delivered =
             journaled(self.cluster, REPAIR, &[], &mut reporter(self.format), |on_step| {

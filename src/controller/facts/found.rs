@@ -12,7 +12,6 @@ use super::state::{ClusterState, GenesisDelivery};
 use super::trust::CatchUp;
 use crate::host::HostState;
 use crate::host::found::{FileState, OtherBinary, PortHolder};
-use crate::keys::newer::Newer;
 use crate::paxos::ballot::NodeId;
 use crate::transport::pki::certify::PublicKey;
 use crate::wire::build::Build;
@@ -68,8 +67,6 @@ pub(crate) struct NodeFacts {
     pub behind: bool,
     /// Whether the node's key is revoked.
     pub revoked: bool,
-    /// Set by callers of the released API if the host has newer keys than the controller.
-    pub newer_bundle: Option<Newer>,
     /// The reason, if any, why the desired executable is incompatible with this cluster.
     pub incompatible: Option<String>,
     /// The node's listen addresses that other processes are using.

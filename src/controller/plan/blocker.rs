@@ -9,7 +9,6 @@ use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::placement::homes::Elsewhere;
 use crate::facts::trust::IF_KEYS_ARE_LOST;
 use crate::host::found::PortHolder;
-use crate::keys::newer::Newer;
 use crate::wire::error::{Code, Failure};
 use std::fmt;
 
@@ -56,8 +55,6 @@ pub enum Blocker {
     PortHeld(String, PortHolder),
     /// The node's listen address does not exist on its host.
     NoAddress { node: String, address: String },
-    /// A host has newer keys than the local keys directory.
-    OldKeys(String, Newer),
     /// The binary to install is too old, or does not support the cluster version. Holds the node's
     /// name and the reason.
     Unfit(String, String),
@@ -132,7 +129,6 @@ impl Blocker {
             | Blocker::GivenUp { node, .. }
             | Blocker::NoAddress { node, .. }
             | Blocker::PortHeld(node, _)
-            | Blocker::OldKeys(node, _)
             | Blocker::Unfit(node, _)
             | Blocker::IdUsed(node, _)
             | Blocker::Changed(node, _)
@@ -178,9 +174,6 @@ impl Blocker {
             }
             Blocker::AllLogsLost { cluster, nodes, running } => {
                 describe_lost_logs(cluster, nodes, *running)
-            }
-            Blocker::OldKeys(node, newer) => {
-                (format!("host of {node}: {newer}"), format!("{newest_copy} (--keys-dir)"))
             }
             Blocker::Unfit(node, why) => (
                 format!("the binary for {node} is incompatible: it {why}"),

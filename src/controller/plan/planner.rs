@@ -214,17 +214,15 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     steps
 }
 
-/// Returns a node's blockers for these problems: the controller's keys are older than the node's,
-/// the binary is incompatible, or an address or port is unavailable. The function `blocker` checks
-/// for the node's other problems.
+/// Returns a node's blockers for these problems: the binary is incompatible, or an address or port
+/// is unavailable. The function `blocker` checks for the node's other problems.
 fn host_blockers(node: &NodeSpec, facts: &NodeFacts) -> Vec<Blocker> {
     let name = || node.name.clone();
-    let newer = facts.newer_bundle.map(|newer| Blocker::OldKeys(name(), newer));
     let unfit = facts.incompatible.clone().map(|why| Blocker::Unfit(name(), why));
     let held = facts.held.iter().map(|holder| Blocker::PortHeld(name(), holder.clone()));
     let missing = facts.missing_addresses.iter().cloned();
     let missing = missing.map(|address| Blocker::NoAddress { node: name(), address });
-    newer.into_iter().chain(unfit).chain(missing).chain(held).collect()
+    unfit.into_iter().chain(missing).chain(held).collect()
 }
 
 #[cfg(test)]
@@ -233,7 +231,6 @@ pub(crate) mod tests {
     use crate::facts::placement::homes::{Elsewhere, Location};
     use crate::facts::state::ClusterState;
     use crate::host::found::PortHolder;
-    use crate::keys::newer::Newer;
     use crate::paxos::ballot::ClusterId;
     use crate::plan::blocker::Attribute;
     use crate::wire::build::Build;
@@ -325,23 +322,17 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn old_keys_and_a_program_that_is_too_old_stop_everything() {
-        let old_keys = settled(|facts| {
-            at(facts, "n2").newer_bundle = Some(Newer::Bundle { there: 3, here: 2 });
-            at(facts, "n3").running = None;
-        });
+    fn a_program_that_is_too_old_stops_everything() {
         let unfit = settled(|facts| {
             let why = "runs clusters of version 1 to 1 (0.1.0), and the cluster is at version 2";
             at(facts, "n1").incompatible = Some(why.to_owned());
             at(facts, "n1").executable = FileState::Differs;
         });
-        for (facts, part) in [(old_keys, "epoch 3"), (unfit, "at version 2")] {
-            let plan = plan_nodes(&three_nodes(), &facts);
-            let fatal = plan.fatal_blocker().expect("it stops everything");
-            assert!(fatal.to_string().contains(part), "{fatal}");
-            assert!(fatal.hint().contains("newest copy of the keys"), "{}", fatal.hint());
-            assert_eq!(plan.steps, []);
-        }
+        let plan = plan_nodes(&three_nodes(), &unfit);
+        let fatal = plan.fatal_blocker().expect("it stops everything");
+        assert!(fatal.to_string().contains("at version 2"), "{fatal}");
+        assert!(fatal.hint().contains("newest copy of the keys"), "{}", fatal.hint());
+        assert_eq!(plan.steps, []);
     }
 
     #[test]

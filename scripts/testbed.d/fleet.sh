@@ -48,13 +48,13 @@ dynamic_inventory() {
     chmod +x "$INVENTORY"
 }
 
-# as_cron_job HOST: runs the manual's recipe as `ops`, in the environment that cron provides.
+# as_cron_job HOST [NAME=VALUE]: runs the manual's recipe as `ops`, in the environment of cron.
 as_cron_job() {
     local recipe
     recipe=$(grep -m 1 -o 'paxos lock jobs/report .*' docs/use/coordination.md)
     # The lock outlives the job, so each host gets its own.
     at "$1" "printf '#!/bin/sh\necho ran\n' >report && chmod +x report &&
-        env -i HOME=\$HOME LOGNAME=ops PATH=/usr/bin:/bin sh -c '${recipe/report/report-$1}'"
+        env -i HOME=\$HOME LOGNAME=ops PATH=/usr/bin:/bin ${2-} sh -c '${recipe/report/report-$1}'"
 }
 
 no_command_left() {
@@ -146,10 +146,11 @@ fleet() {
     ! grep -rqa $FLEET_SECRET "$recorded" "$KEYS" || fail "a secret of the vault was stored"
 
     say "the cron recipe works next to a sidecar, with and without a node, and logs has sidecars"
-    for name in h1 h3; do
-        [ "$(as_cron_job $name)" = ran ] || fail "the cron job did not run on $name"
-    done
-    # Root still reaches the node, which has no limit to a prefix.
+    [ "$(as_cron_job h3)" = ran ] || fail "the cron job did not run on h3"
+    local socket=/run/paxos-sidecar/testbed/paxos.sock
+    [ "$(as_cron_job h1 PAXOS_SOCKET=$socket)" = ran ] || fail "the cron job did not run on h1"
+    # By default, paxos uses the node, which refuses `ops` and does not limit root to a prefix.
+    ! at h1 paxos put jobs/h1 1 >/dev/null 2>&1 || fail "paxos has used the sidecar on h1"
     quietly 0 at h1 sudo paxos put elsewhere 1
     quietly 0 ctl logs
     said '^==> sidecar@h3 <=='

@@ -9,7 +9,6 @@ use crate::files::environment;
 use crate::host::sidecar::paths::{self as sidecar, SETTINGS as SIDECAR_SETTINGS};
 use crate::host::{names, system};
 use crate::wire::local::{ACCOUNTS_ROOT, SOCKET_NAME};
-use rustix::fs::{Access, access};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
@@ -26,7 +25,7 @@ pub(crate) fn clusters() -> Vec<InstalledCluster> {
     let [state, public, settings] = [system::STATE, ACCOUNTS_ROOT, system::SETTINGS].map(Path::new);
     let mut clusters = system_wide(state, public, settings);
     let [settings, run] = ["/etc", "/run"].map(|top| Path::new(top).join(sidecar::ACCOUNT));
-    add_sidecars(&mut clusters, &settings, &run, rustix::process::geteuid().is_root());
+    add_sidecars(&mut clusters, &settings, &run);
     let home = || Some(environment::path("HOME")?.join(".local/state"));
     if let Some(state) = environment::path("XDG_STATE_HOME").or_else(home) {
         clusters.extend(in_data_directories(&state.join("paxos")));
@@ -41,18 +40,14 @@ pub(crate) fn clusters() -> Vec<InstalledCluster> {
 
 /// Adds the system-wide sidecars to the `clusters` of the system-wide nodes.
 ///
-/// If a cluster has both, the members of the sidecar's group get the sidecar, and all others get
-/// the node. Nobody gets both, because the two sockets act as different users, and a write that was
-/// retried on the other socket could be applied twice.
-fn add_sidecars(clusters: &mut Vec<InstalledCluster>, settings: &Path, run: &Path, is_root: bool) {
+/// If a cluster has both, only the node is used. The two sockets act as different users, so a write
+/// that was retried on the other socket could be applied twice.
+fn add_sidecars(clusters: &mut Vec<InstalledCluster>, settings: &Path, run: &Path) {
     for directory in entries(settings).into_iter().filter(|directory| is_installed(directory)) {
         let name = file_name(&directory);
-        let is_member = !is_root && access(run.join(&name), Access::EXEC_OK).is_ok();
-        let sockets = vec![run.join(&name).join(sidecar::SOCKET)];
-        match clusters.iter_mut().find(|cluster| cluster.name == name) {
-            Some(cluster) if is_member => cluster.sockets = sockets,
-            Some(_) => {}
-            None => clusters.push(InstalledCluster { name, sockets }),
+        if clusters.iter().all(|cluster| cluster.name != name) {
+            let sockets = vec![run.join(&name).join(sidecar::SOCKET)];
+            clusters.push(InstalledCluster { name, sockets });
         }
     }
 }
@@ -130,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sidecar_counts_as_a_cluster_and_root_prefers_the_node() {
+    fn a_sidecar_counts_as_a_cluster_unless_the_cluster_has_a_node() {
         let root = tempfile::tempdir().unwrap();
         let [settings, run] = ["etc", "run"].map(|it| root.path().join(it));
         for cluster in ["both", "stopped"] {
@@ -138,13 +133,11 @@ mod tests {
             std::fs::write(settings.join(cluster).join(SIDECAR_SETTINGS), "").unwrap();
         }
         std::fs::create_dir_all(run.join("both")).unwrap();
-        for (is_root, socket) in [(true, "node".into()), (false, run.join("both/paxos.sock"))] {
-            let node = InstalledCluster { name: "both".to_owned(), sockets: vec!["node".into()] };
-            let mut clusters = vec![node];
-            add_sidecars(&mut clusters, &settings, &run, is_root);
-            let sockets = Vec::from_iter(clusters.into_iter().map(|cluster| cluster.sockets));
-            assert_eq!(sockets, [[socket], [run.join("stopped/paxos.sock")]]);
-        }
+        let node = InstalledCluster { name: "both".to_owned(), sockets: vec!["node".into()] };
+        let mut clusters = vec![node];
+        add_sidecars(&mut clusters, &settings, &run);
+        let sockets = Vec::from_iter(clusters.into_iter().map(|cluster| cluster.sockets));
+        assert_eq!(sockets, [[PathBuf::from("node")], [run.join("stopped/paxos.sock")]]);
     }
 
     #[test]

@@ -134,7 +134,7 @@ fn without_ansible_an_inventory_that_needs_it_is_refused() {
     let project = Project::new();
     project.write("inventory/group_vars/all.yml", "$ANSIBLE_VAULT;1.1;AES256\n3132\n");
     for (name, text) in
-        [("a.ini", INI), ("b", SCRIPT), ("c.yml", "plugin: x\n"), ("d.yml", YAML), ("", "")]
+        [("", ""), ("a.ini", INI), ("b", SCRIPT), ("c.yml", "plugin: x\n"), ("d.yml", YAML)]
     {
         let inventory = format!("inventory/{name}");
         if !name.is_empty() {
@@ -143,4 +143,21 @@ fn without_ansible_an_inventory_that_needs_it_is_refused() {
         let printed = project.plan(&inventory, &[("PATH", "/nonexistent")], 78);
         assert!(printed.contains("install Ansible"), "{printed}");
     }
+}
+
+#[test]
+fn a_mistyped_argument_runs_no_program() {
+    let project = Project::new();
+    project.write("inventory/hosts.yml", YAML);
+    project.write("web/bin/start", "#!/bin/sh\n: >ran\n");
+    let binary = project.write("paxos-new", "\x7fELF");
+    fs::set_permissions(binary, fs::Permissions::from_mode(0o755)).unwrap();
+    for argument in [".", "web", "./paxos-new"] {
+        assert!(project.plan(argument, &[], 64).contains("pass it as -i"), "{argument}");
+    }
+    for argument in ["inventory/", "web/bin/start"] {
+        let printed = project.plan(argument, &[("PAXOS_INVENTORY", "inventory/hosts.yml")], 64);
+        assert!(printed.contains("pass it as -i"), "{printed}");
+    }
+    assert!(!project.0.path().join("ran").exists());
 }

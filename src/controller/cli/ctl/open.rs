@@ -13,6 +13,9 @@ use crate::host::reach::host_pool::HostPool;
 use crate::host::watch::Watched;
 use crate::keys::default_directory;
 use crate::wire::error::{Code, Failure};
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -36,6 +39,9 @@ pub(super) fn split(
     let index = names.iter().position(is_path).or_else(|| names.iter().position(is_file));
     let index = index.or_else(|| names.iter().position(is_folder));
     let named = index.map(|index| PathBuf::from(names.remove(index)));
+    if let Some(named) = &named {
+        check_argument(named, parsed.inventory.as_deref())?;
+    }
     match named.or_else(|| parsed.inventory.clone()) {
         Some(file) => Ok((file, names)),
         None => {
@@ -50,6 +56,50 @@ pub(super) fn split(
             Err(Failure::usage(message, format!("{hint}. {}", init_hint())))
         }
     }
+}
+
+/// Refuses a positional argument that Ansible would run, unless it is clearly meant as the
+/// inventory. `option` is the value of `-i` or `PAXOS_INVENTORY`.
+fn check_argument(path: &Path, option: Option<&Path>) -> Result<(), Failure> {
+    if option == Some(path) {
+        return Ok(());
+    }
+    let reason = if is_program(path, b"\x7fELF") {
+        "is a binary"
+    } else if option.is_some() && (path.is_dir() || is_program(path, b"#!")) {
+        "is a directory or a script, and -i or PAXOS_INVENTORY gives another inventory"
+    } else if path.is_dir() && has_executable(path, files::FOLDER_DEPTH_MAX) {
+        "contains executable files, which Ansible would run"
+    } else {
+        return Ok(());
+    };
+    let typed = path.to_string_lossy();
+    let hint = format!("if it is the inventory, pass it as -i {}", shell_words::quote(&typed));
+    Err(Failure::usage(format!("the argument \"{typed}\" {reason}"), hint))
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
+}
+
+/// Returns whether `path` is an executable file that begins with `magic`.
+fn is_program(path: &Path, magic: &[u8]) -> bool {
+    let mut start = vec![0; magic.len()];
+    is_executable(path)
+        && File::open(path).and_then(|mut file| file.read_exact(&mut start)).is_ok()
+        && start == magic
+}
+
+/// Returns whether Ansible would find an executable file in the directory `path`. Assumes so for a
+/// directory that is too deep to search.
+fn has_executable(path: &Path, levels: usize) -> bool {
+    path.read_dir().into_iter().flatten().flatten().any(|entry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with('.') || name == "group_vars" || name == "host_vars" {
+            return false;
+        }
+        levels == 0 || is_executable(&entry.path()) || has_executable(&entry.path(), levels - 1)
+    })
 }
 
 /// Loads the inventory `file`. Returns the cluster's handle, and its desired state.

@@ -6,10 +6,12 @@
 //! `db1.json` is used. If that path is a directory, its files are read in the order of their names.
 
 use super::ansible::Kind;
-use super::groups::{self, Origin, Sources, VAULT_MARK, names_in};
-use super::listing;
+use super::groups::{self, Host, Origin, Sources, Tree, VAULT_MARK, names_in};
+use super::membership::ALL;
 use super::problem::{Fault, Problem};
+use super::sidecars::SIDECARS;
 use super::yaml::FILE_BYTES_MAX;
+use super::{is_node, listing};
 use crate::files::encoding::decode_lossy;
 use crate::host::reach::capture::OUTPUT_BYTES_MAX;
 use std::ffi::OsStr;
@@ -44,18 +46,38 @@ pub fn gather(file: &Path) -> Result<Sources, Box<Problem>> {
     }
     check_size(file, &bytes, FILE_BYTES_MAX)?;
     let mut sources = with_variable_files(file, text)?;
-    let mut has_vault = false;
-    for files in [&mut sources.group_files, &mut sources.host_files] {
-        has_vault |= files.extract_if(.., |(_, _, text)| text.starts_with(VAULT_MARK)).count() > 0;
-    }
-    if !has_vault {
+    let vault_groups = take_encrypted(&mut sources.group_files);
+    let vault_hosts = take_encrypted(&mut sources.host_files);
+    if vault_groups.is_empty() && vault_hosts.is_empty() {
         return Ok(sources);
     }
     // Ansible only warns about some mistakes, such as `host:` for `hosts:`, so look for them first.
-    match groups::read(&sources).1.into_iter().next() {
-        Some(problem) => Err(Box::new(problem)),
-        None => through_ansible(file, Kind::EncryptedVariables),
+    let (tree, problems) = groups::read(&sources);
+    if let Some(problem) = problems.into_iter().next() {
+        return Err(Box::new(problem));
     }
+    if concerns_cluster(&tree, &vault_groups, &vault_hosts) {
+        return through_ansible(file, Kind::EncryptedVariables);
+    }
+    Ok(sources)
+}
+
+/// Removes the encrypted files from `files`, and returns the names of their groups or hosts.
+fn take_encrypted(files: &mut Vec<(String, PathBuf, String)>) -> Vec<String> {
+    let encrypted = files.extract_if(.., |(_, _, text)| text.starts_with(VAULT_MARK));
+    encrypted.map(|(name, _, _)| name).collect()
+}
+
+/// Returns whether the variables of these groups and hosts apply to a node or a sidecar of `tree`.
+/// If `tree` has no node, they may be what defines the nodes.
+fn concerns_cluster(tree: &Tree, groups: &[String], hosts: &[String]) -> bool {
+    let is_ours = |host: &Host| is_node(host) || host.groups.contains(SIDECARS);
+    let is_affected = |host: &Host| {
+        hosts.contains(&host.name)
+            || groups.iter().any(|group| group == ALL || host.groups.contains(group))
+    };
+    !tree.hosts.iter().any(is_node)
+        || tree.hosts.iter().any(|host| is_ours(host) && is_affected(host))
 }
 
 fn through_ansible(file: &Path, kind: Kind) -> Result<Sources, Box<Problem>> {

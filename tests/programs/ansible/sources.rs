@@ -161,3 +161,20 @@ fn a_mistyped_argument_runs_no_program() {
     }
     assert!(!project.0.path().join("ran").exists());
 }
+
+#[test]
+fn only_the_encrypted_files_of_nodes_and_sidecars_need_ansible() {
+    let project = Project::new();
+    let vault = "$ANSIBLE_VAULT;1.1;AES256\n3132\n";
+    let inventory = "inventory/hosts.yml";
+    let no_ansible = [("PATH", "/nonexistent")];
+    project.write(inventory, &format!("{YAML}web:\n  hosts:\n    www7:\n"));
+    project.write("inventory/host_vars/www7/vault.yml", vault);
+    project.write("inventory/group_vars/web.yml", vault);
+    project.plan(inventory, &[], 2);
+    project.write(inventory, &format!("{YAML}paxos_sidecars:\n  hosts:\n    www7:\n"));
+    assert!(project.plan(inventory, &no_ansible, 78).contains("install Ansible"));
+    project.write(inventory, YAML);
+    project.write("inventory/host_vars/n1.yml", vault);
+    assert!(project.plan(inventory, &no_ansible, 78).contains("install Ansible"));
+}

@@ -12,7 +12,7 @@ use crate::host::reach::capture::{CaptureError, capture};
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -79,10 +79,8 @@ impl Kind {
 
     /// Describes an inventory of this kind at `source`.
     pub(super) fn origin(self, source: &Path) -> Origin {
-        // Ansible also reads the variable files in the working directory.
-        let folders = [source.parent().unwrap_or(source), Path::new("")];
-        let variables = folders.map(|it| [it.join("group_vars"), it.join("host_vars")]);
-        let mut paths = variables.iter().flatten().map(|path| path.as_path()).chain([source]);
+        let variables = ["group_vars", "host_vars"].map(|name| folder_of(source).join(name));
+        let mut paths = variables.iter().map(|path| path.as_path()).chain([source]);
         Origin {
             needs_ansible: true,
             is_dynamic: !matches!(self, Kind::OtherFormat | Kind::EncryptedVariables),
@@ -102,6 +100,9 @@ impl Kind {
         }
         let mut command = Command::new(PROGRAM);
         command.arg("--list").arg("--inventory").arg(Path::new(".").join(source));
+        // Without this option, the variable files in the working directory would override those of
+        // the inventory.
+        command.arg("--playbook-dir").arg(folder_of(source));
         // An empty directory is only covered by the first of these. The second overrides a setting
         // with which Ansible would not resolve the variables of groups.
         command.env("ANSIBLE_INVENTORY_UNPARSED_FAILED", "1").env("ANSIBLE_INVENTORY_EXPORT", "0");
@@ -118,6 +119,15 @@ impl Kind {
             Err(error) => Err(Fault::Ansible(error.to_string())),
         }
     }
+}
+
+/// Returns the directory that holds the `group_vars/` and `host_vars/` of the inventory `source`.
+fn folder_of(source: &Path) -> PathBuf {
+    let mut folder = Path::new(".").join(source);
+    if !source.is_dir() {
+        folder.pop();
+    }
+    folder
 }
 
 fn quoted(path: &Path) -> String {

@@ -89,13 +89,18 @@ fn every_form_of_an_inventory_gives_the_same_plan() {
     let expected = project.plan("inventory/hosts.yml", &[], 2);
     fs::remove_file(yaml).unwrap();
     project.write("inventory/hosts", INI);
+    // The variable files of the working directory do not belong to the inventory.
+    project.write("group_vars/paxos.yml", "paxos_cluster: other\n");
     // With this setting, Ansible would leave the variables with their groups.
     assert_eq!(project.plan("inventory/hosts", &[("ANSIBLE_INVENTORY_EXPORT", "1")], 2), expected);
     assert_eq!(project.plan("inventory", &[], 2), expected);
     project.write("inventory/cloud", SCRIPT);
     assert_eq!(project.plan("inventory/cloud", &[], 2), expected);
     let mut list = project.command("ansible-inventory");
-    let listed = list.args(["--list", "-i", "inventory/cloud"]).output().unwrap();
+    let listed = list
+        .args(["--list", "-i", "inventory/cloud", "--playbook-dir=inventory"])
+        .output()
+        .unwrap();
     project.write("inventory/saved.json", str::from_utf8(&listed.stdout).unwrap());
     assert_eq!(project.plan("inventory/saved.json", &[], 2), expected);
 }

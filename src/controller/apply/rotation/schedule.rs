@@ -159,7 +159,8 @@ fn ansible_settings() -> String {
     let mut lines = String::new();
     if let Ok(directory) = std::env::current_dir() {
         let directory = directory.to_string_lossy().replace('%', "%%");
-        lines.push_str(&format!("WorkingDirectory={directory}\n"));
+        // With the `-`, the service also starts after the directory was deleted.
+        lines.push_str(&format!("WorkingDirectory=-{directory}\n"));
     }
     for name in
         ["PATH", "ANSIBLE_CONFIG", "ANSIBLE_VAULT_PASSWORD_FILE", "ANSIBLE_VAULT_IDENTITY_LIST"]

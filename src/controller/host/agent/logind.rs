@@ -90,6 +90,14 @@ pub(super) fn kills_this_session() -> bool {
     Policy::of_logind().is_some_and(|policy| policy.applies_to(&user_name(owner)))
 }
 
+/// Fails if a process that is started as `account`, or as this user, could not outlive the session.
+pub(crate) fn check_can_outlive_session(account: Option<Account>) -> io::Result<()> {
+    if kills_this_session() {
+        outside_session(Path::new("true"), account)?;
+    }
+    Ok(())
+}
+
 /// Returns a command that runs `program` outside this login session, as `account` or as this user.
 /// Enables lingering for that user if necessary.
 pub(super) fn outside_session(program: &Path, account: Option<Account>) -> io::Result<Command> {

@@ -6,6 +6,7 @@ use super::copies;
 use super::paths::{ACCOUNT, GROUP_RECORD, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
 use crate::host::agent::background::Daemon;
 use crate::host::agent::command_link::CommandLink;
+use crate::host::agent::logind;
 use crate::host::agent::service::{self, Service};
 use crate::host::agent::systemd::Systemd;
 use crate::host::process::Identity;
@@ -66,7 +67,7 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
         directory.remove(&trial)?;
     }
     let changes_group = read_settings(paths)?.changes_group(setup);
-    service::stop(&sidecar)?;
+    stop_for_restart(&sidecar)?;
     // The sidecar's Unix group can read the access token. If the group changes, replace the token,
     // because members of the old group may have copied it.
     //
@@ -120,8 +121,16 @@ pub(super) fn write_settings(directory: &Confined, setup: &Setup) -> io::Result<
 pub(super) fn restart_as_installed(paths: &SidecarPaths, group: Option<&str>) -> io::Result<()> {
     let group = group.unwrap_or(ACCOUNT);
     let sidecar = Sidecar { paths, group, account: account(paths, group)? };
-    service::stop(&sidecar)?;
+    stop_for_restart(&sidecar)?;
     service::start(&sidecar).map(drop)
+}
+
+/// Stops the sidecar, unless logind would prevent it from being started again.
+fn stop_for_restart(sidecar: &Sidecar<'_>) -> io::Result<()> {
+    if sidecar.unit().is_none() {
+        logind::check_can_outlive_session(sidecar.account)?;
+    }
+    service::stop(sidecar)
 }
 
 /// Stops the sidecar, also across a reboot. Its clients may since have moved to etcd, and a sidecar

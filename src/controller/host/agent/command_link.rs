@@ -55,21 +55,21 @@ impl CommandLink {
         self.point_at(&self.of_nodes)
     }
 
-    /// Points the command at a binary that is installed, or removes the links if there is none.
+    /// Points the command at a binary that is installed, or removes the links if there is none. If
+    /// the command was installed in another way, only the link for cron changes.
     pub(crate) fn update(&self) -> io::Result<()> {
-        if !self.is_ours() {
-            return Ok(());
-        }
         let sidecars = entries(&self.sidecars).into_iter().map(|it| it.join(names::EXECUTABLE));
-        if let Some(binary) =
-            [self.of_nodes.clone()].into_iter().chain(sidecars).find(|it| it.is_file())
-        {
-            return self.point_at(&binary);
-        }
-        if fs::read_link(&self.for_cron).is_ok_and(|target| target == self.program) {
+        let binary = [self.of_nodes.clone()].into_iter().chain(sidecars).find(|it| it.is_file());
+        if binary.is_none() && fs::read_link(&self.for_cron).is_ok_and(|it| it == self.program) {
             let _read_only = fs::remove_file(&self.for_cron);
         }
-        unless_missing(fs::remove_file(&self.program)).map(drop)
+        match (binary, self.is_ours()) {
+            (Some(binary), true) => self.point_at(&binary)?,
+            (Some(_), false) if self.program.is_file() => self.link_for_cron(),
+            (None, true) => _ = unless_missing(fs::remove_file(&self.program))?,
+            (_, false) => {}
+        }
+        Ok(())
     }
 
     fn point_at(&self, binary: &Path) -> io::Result<()> {
@@ -77,9 +77,13 @@ impl CommandLink {
             self.program.parent().map_or(Ok(()), make_public)?;
             replace_link(binary, &self.program)?;
         }
+        self.link_for_cron();
+        Ok(())
+    }
+
+    fn link_for_cron(&self) {
         // The Debian package has its own binary there, and some systems have a read-only `/usr`.
         let _taken_or_read_only = symlink(&self.program, &self.for_cron);
-        Ok(())
     }
 }
 
@@ -124,6 +128,20 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn cron_also_finds_a_command_from_the_archive() {
+        let root = tempfile::tempdir().unwrap();
+        let link = below(root.path());
+        let sidecar = link.sidecars.join("a/paxos");
+        install(&link.program);
+        install(&sidecar);
+        link.update().unwrap();
+        assert_eq!(fs::read_link(&link.for_cron).unwrap(), link.program);
+        fs::remove_file(sidecar).unwrap();
+        link.update().unwrap();
+        assert!(link.program.is_file() && !link.for_cron.is_symlink());
     }
 
     #[test]

@@ -287,7 +287,7 @@ fn remove(paths: &SidecarPaths) -> io::Result<SidecarState> {
         left.extend(others.iter().map(|path| path.display().to_string()));
         let _not_empty = directory.parent().map(fs::remove_dir);
     }
-    service::update_command(paths)?;
+    service::update_command(paths);
     Ok(SidecarState { left, ..SidecarState::default() })
 }
 

@@ -88,18 +88,15 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
         fs::set_permissions(paths.file(TOKEN), fs::Permissions::from_mode(0o640))?;
     }
     service::start(&sidecar)?;
-    update_command(paths)
+    update_command(paths);
+    Ok(())
 }
 
-/// Updates the host's `paxos` command after a system-wide sidecar was installed or removed.
-pub(super) fn update_command(paths: &SidecarPaths) -> io::Result<()> {
-    if !paths.is_system_wide() {
-        return Ok(());
-    }
-    match CommandLink::of_host().update() {
-        // The sidecar is useful without the command.
-        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
-        updated => updated,
+/// Updates the host's `paxos` command after a system-wide sidecar was installed or removed. Ignores
+/// a failure, such as a read-only `/usr`, because the sidecar is useful without the command.
+pub(super) fn update_command(paths: &SidecarPaths) {
+    if paths.is_system_wide() {
+        let _optional = CommandLink::of_host().update();
     }
 }
 

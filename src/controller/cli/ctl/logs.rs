@@ -118,8 +118,8 @@ fn files(cluster: &Cluster, selected: &Selection<'_>, query: &LogQuery) -> Resul
         match result {
             Ok(lines) => sidecars.push((log.sidecar.key_name(), lines)),
             Err(failure) if selected.is_explicit => return Err(failure),
-            Err(Failure { message, .. }) => {
-                output::stderr(format!("paxos-ctl: {message}\n").as_bytes());
+            Err(Failure { message, hint, .. }) => {
+                output::stderr(format!("paxos-ctl: {message}; {hint}\n").as_bytes());
                 unreachable.push(message);
             }
         }

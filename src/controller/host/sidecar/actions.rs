@@ -125,6 +125,7 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
     let mut found =
         SidecarState { pid, report, key: public_key(paths)?, ..service::read_settings(paths)? };
     found.supports_stop = true;
+    found.supports_log = true;
     found.installed_clusters = installed::clusters().into_iter().map(|it| it.name).collect();
     let recorded = copies::recorded(paths)?;
     found.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;

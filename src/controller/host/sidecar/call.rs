@@ -145,6 +145,9 @@ pub(crate) struct SidecarState {
     /// Always true after an inspection. Without it, `paxos-ctl` 0.6.0 refuses to stop the sidecar.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) supports_stop: bool,
+    /// Whether the agent that inspected the sidecar understands `Task::Log`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) supports_log: bool,
 }
 
 /// The state of the sidecar's copy of a TLS file or a password file.

@@ -12,6 +12,7 @@ use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::facts::placement::homes::must_be_here;
 use crate::host::NodePaths;
+use crate::host::wait::in_parallel;
 use crate::wire::error::{Code, Failure};
 use crate::wire::show::event::{Moment, ProtocolEvent};
 use crate::wire::words::logs::LOG_LINES_MAX;
@@ -125,7 +126,7 @@ pub(crate) fn merged_logs(
     };
     let sources: Vec<Source> = nodes.iter().map(source).collect();
     if request.follow {
-        sidecars.iter().for_each(|log| follow_sidecar(log.clone(), request.lines, sender.clone()));
+        follow_sidecars(sidecars.to_vec(), request.lines, sender.clone());
     }
     drop(sender);
     let count = sources.len();
@@ -153,12 +154,20 @@ pub(crate) fn merged_logs(
     })
 }
 
-/// Starts a thread that sends a sidecar's lines to `queue`. Nobody waits for the thread, because it
-/// may be blocked on a host when the user presses Ctrl-C.
+/// Follows the logs of `sidecars` in the background, and logs in to only a few hosts at a time.
+/// Nobody waits for the threads, because a host may block them when the user presses Ctrl-C.
+fn follow_sidecars(sidecars: Vec<SidecarLog>, lines: usize, queue: mpsc::Sender<Shown>) {
+    std::thread::spawn(move || {
+        in_parallel(&sidecars, |log| follow_sidecar(log.clone(), lines, queue.clone()));
+    });
+}
+
+/// Logs in to a sidecar's host, and then starts a thread that sends its lines to `queue`.
 fn follow_sidecar(log: SidecarLog, lines: usize, queue: mpsc::Sender<Shown>) {
+    let window = log.read_window(lines);
     std::thread::spawn(move || {
         let mut at = Moment::default();
-        log.follow(lines, |event| {
+        log.follow(lines, window, |event| {
             let shown = match event {
                 Followed::Trouble(text) => Shown::ConnectError(text),
                 Followed::Line(text) => {

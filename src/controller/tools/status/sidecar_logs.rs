@@ -3,9 +3,9 @@
 use crate::facts::cluster::Cluster;
 use crate::facts::sidecars::Sidecar;
 use crate::host::interface::Host;
-use crate::host::sidecar::call::Task;
+use crate::host::sidecar::call::{SidecarState, Task};
 use crate::keys::ClusterKeys;
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +30,13 @@ pub(super) enum Followed {
     Trouble(String),
 }
 
+/// Why a sidecar's log could not be read.
+pub(super) struct ReadError {
+    failure: Failure,
+    /// Whether reading cannot succeed until the operator deploys or upgrades the sidecar.
+    is_permanent: bool,
+}
+
 impl SidecarLog {
     pub(crate) fn of(cluster: &Cluster, sidecars: Vec<Sidecar>) -> Vec<SidecarLog> {
         let keys = cluster.open_keys().ok().flatten().map(Arc::new);
@@ -38,17 +45,50 @@ impl SidecarLog {
     }
 
     pub(crate) fn last_lines(&self, lines: usize) -> Result<Vec<String>, Failure> {
-        Ok(self.sidecar.execute_on(&*self.host, self.keys.as_deref(), Task::Log(lines))?.log)
+        self.read(lines).map_err(|error| error.failure)
     }
 
-    /// Passes the last `lines` lines to `send`, and then each new line, until `send` returns false.
+    fn execute(&self, task: Task) -> Result<SidecarState, Failure> {
+        self.sidecar.execute_on(&*self.host, self.keys.as_deref(), task)
+    }
+
+    fn read(&self, lines: usize) -> Result<Vec<String>, ReadError> {
+        let failure = match self.execute(Task::Log(lines)) {
+            Ok(found) => return Ok(found.log),
+            Err(failure) => failure,
+        };
+        let (reason, hint) = match self.execute(Task::Look(None)) {
+            Ok(found) if found.settings.is_none() => {
+                ("is not installed", ctl_hint!("install it: {}", "deploy"))
+            }
+            Ok(found) if !found.supports_log => {
+                ("is too old to send its log", ctl_hint!("upgrade it: {}", "upgrade"))
+            }
+            _ => return Err(ReadError { failure, is_permanent: false }),
+        };
+        let message = format!("{} {reason}", self.sidecar.key_name());
+        Err(ReadError { failure: Failure::new(Code::NotFound, message, hint), is_permanent: true })
+    }
+
+    /// Reads the end of the log for [`SidecarLog::follow`]. The first call logs in to the host.
+    pub(super) fn read_window(&self, lines: usize) -> Result<Vec<String>, ReadError> {
+        self.read(lines.max(WINDOW_LINES))
+    }
+
+    /// Passes the last `lines` lines to `send`, and then each new line, until `send` returns false
+    /// or an error is permanent. `window` is the first result of [`SidecarLog::read_window`].
     #[expect(clippy::disallowed_methods, reason = "the agent only responds to requests")]
-    pub(super) fn follow(&self, lines: usize, mut send: impl FnMut(Followed) -> bool) {
+    pub(super) fn follow(
+        &self,
+        lines: usize,
+        mut window: Result<Vec<String>, ReadError>,
+        mut send: impl FnMut(Followed) -> bool,
+    ) {
         let mut before: Option<Vec<String>> = None;
         let mut is_outage_reported = false;
         loop {
             let mut events = Vec::new();
-            match self.last_lines(lines.max(WINDOW_LINES)) {
+            match window {
                 Ok(now) => {
                     let shown = match &before {
                         Some(before) => overlap(before, &now),
@@ -62,8 +102,12 @@ impl SidecarLog {
                     before = Some(now);
                     is_outage_reported = false;
                 }
-                Err(Failure { message, .. }) if !is_outage_reported => {
-                    events.push(Followed::Trouble(format!("{message}; retrying")));
+                Err(ReadError { failure, is_permanent: true }) => {
+                    send(Followed::Trouble(format!("{}; {}", failure.message, failure.hint)));
+                    return;
+                }
+                Err(ReadError { failure, .. }) if !is_outage_reported => {
+                    events.push(Followed::Trouble(format!("{}; retrying", failure.message)));
                     is_outage_reported = true;
                 }
                 Err(_) => {}
@@ -72,6 +116,7 @@ impl SidecarLog {
                 return;
             }
             std::thread::sleep(POLL_INTERVAL);
+            window = self.read_window(lines);
         }
     }
 }

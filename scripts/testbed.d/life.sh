@@ -72,7 +72,8 @@ life() {
     expect 0 ctl destroy --confirm testbed
     for name in $HOSTS; do
         for left in opt/paxos etc/paxos var/lib/paxos usr/{,local/}bin/paxos; do
-            [ ! -e "$PLACE/machines/$name/root/$left" ] || fail "$left is left on $name"
+            [[ ! -e $PLACE/machines/$name/root/$left && ! -L $PLACE/machines/$name/root/$left ]] ||
+                fail "$left is left on $name"
         done
     done
     printf -v report 'first deploy of 7 hosts: %s s\nunchanged deploy of 7 hosts: %s s\n' \

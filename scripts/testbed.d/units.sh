@@ -268,6 +268,7 @@ nothing_left() {
     on "$1" '
         fail() { echo "$*" >&2; exit 1; }
         for path in /opt/paxos /etc/paxos /var/lib/paxos /data/paxos /usr/local/bin/paxos \
+            /usr/bin/paxos \
             /run/paxos-testbed /etc/systemd/system/paxos@* /etc/systemd/system/*/paxos@*; do
             [ ! -e "$path" ] && [ ! -L "$path" ] || fail "$path is left"
         done

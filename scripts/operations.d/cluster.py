@@ -1,4 +1,4 @@
-"""Sets up the cluster for one sequence of scripts/operations, and runs paxos-ctl on it.
+"""Sets up the cluster for one sequence of scripts/operations.
 
 This module writes the inventories and the simulated users' SSH files, starts an sshd for the nodes'
 hosts, and simulates outages. All paths are relative to the sequence's folder. Ports are fixed,
@@ -8,31 +8,35 @@ sidecars s1, s2, .... The operators' *keys directory* holds the cluster's CAs.
 
 from __future__ import annotations
 
-import base64
-import fcntl
+import contextlib
 import hashlib
 import json
 import os
 import re
-import select
 import signal
+import socket
+import struct
 import subprocess
-import time
-from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Callable, Iterable, NamedTuple
+from typing import Any
 
 from connections import PASSWORD
-from defects import command_line
-from fixtures.cluster import read_pid
-from sequence import (COMPANY_CAS, FIRST_NODE, LOCAL, PRINCIPALS, REMOTE, REMOTE_NODES, SYSTEM,
-                      Inventory)
+from credentials import Bundle
+from fixtures.cluster import is_listening, wait_until
+from sequence import (COMPANY_CAS, FIRST_NODE, LOCAL, PRINCIPALS, REMOTE, REMOTE_NODES, SIDECARS,
+                      SYSTEM, Inventory)
 
 NAME = "ops"
 COMMAND_SECONDS_MAX = 180
-PAGE_BYTES = 4096
+SSHD_PORT, CLOSED_PORT = 22, 23
+# launch.py puts the binaries next to the folder of this module.
+BINARIES = Path(__file__).resolve().parents[1] / "bin"
+UPGRADED_BINARY = BINARIES / "upgraded/paxos"
 # An installation as root writes to these directories.
 SYSTEM_DIRECTORIES = ("/etc", "/opt", "/usr/bin", "/usr/local", "/var")
+# These folders and files of a node or a sidecar have no effect on access.
+DATA_FOLDERS = {"log", "store"}
+IRRELEVANT_FILE = re.compile(r"paxos|\..*|.*\.(log|sock|lock)|person\..*")
 # These settings save CPU and memory, and keep the leader in place on a busy machine.
 SETTINGS = {"election_timeout": {"min": "1s"}, "log_segment": "8MiB",
             "ssh": {"refusal_delay": "0s"}}
@@ -67,35 +71,13 @@ def public_key(name: str) -> str:
     return Path(f"{key_file(name)}.pub").read_text().strip()
 
 
-def fingerprint_of(public_line: str) -> str:
-    """Returns the SHA-256 fingerprint of a public key in OpenSSH's format."""
-    digest = hashlib.sha256(base64.b64decode(public_line.split()[1])).digest()
-    return "SHA256:" + base64.b64encode(digest).decode().rstrip("=")
-
-
-class Ca(NamedTuple):
-    role: str  # "root", "host", "peer" or "operator"
-    stage: str  # "current", except for a second CA of the same role during a rotation
-    fingerprint: str
-
-
-@dataclass(frozen=True)
-class Bundle:
-    """A trust bundle: the signed list of trusted CAs and of revocations that every node holds."""
-
-    cas: frozenset[Ca]
-    revocations: frozenset[str]
-
-    @staticmethod
-    def read(path: Path) -> Bundle:
-        text = path.read_text()
-        cas = re.findall(r"^authority (\w+) (\w+) (.*)", text, re.M)
-        return Bundle(frozenset(Ca(role, stage, fingerprint_of(key)) for role, stage, key in cas),
-                      frozenset(re.findall(r"^revoked (.*)", text, re.M)))
-
-    def keys(self) -> set[str]:
-        """Returns the fingerprints of the trusted CAs."""
-        return {ca.fingerprint for ca in self.cas}
+def listening_pid(path: Path) -> int:
+    """Returns the process that listens on a Unix socket. A node's pid file names its supervisor."""
+    with socket.socket(socket.AF_UNIX) as stream:
+        stream.connect(str(path))
+        credentials = stream.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
+    pid, _uid, _gid = struct.unpack("iII", credentials)
+    return int(pid)
 
 
 def hide_system_directories() -> None:
@@ -110,7 +92,7 @@ def hide_system_directories() -> None:
 
 
 def start_sshd() -> None:
-    """Starts one sshd for all hosts. A login fails while the file unreachable/HOST exists."""
+    """Starts one sshd for all hosts."""
     here = Path.cwd()
     hide_system_directories()
     Path("/run/sshd").mkdir()
@@ -119,14 +101,21 @@ def start_sshd() -> None:
         f"ListenAddress 0.0.0.0\nHostKey {key_file('sshd')}\nStrictModes no\nPidFile none\n"
         f"AuthorizedKeysFile {key_file('root')}.pub\nAuthenticationMethods publickey\n"
         f"PermitUserRC no\nSetEnv HOME={here}\n")
-    Path("login_config").write_text(
-        f"IdentityFile {key_file('root')}\nIdentitiesOnly yes\nKexAlgorithms curve25519-sha256\n"
-        f"Ciphers aes128-gcm@openssh.com\nConnectionAttempts 10\n"
-        f"UserKnownHostsFile {here}/sshd_known_hosts\nGlobalKnownHostsFile none\n"
-        # Each host has its own address, or else paxos-ctl would use one connection for all.
-        + "".join(f"Host {node}\nHostName 127.0.1.{node[1:]}\n" for node in REMOTE_NODES)
-        + f"Match exec \"test -e {here}/unreachable/%n\"\nProxyCommand false\n")
     run("/usr/sbin/sshd", "-f", f"{here}/sshd_config", "-E", f"{here}/sshd.log")
+    wait_until("sshd listens", lambda: is_listening(SSHD_PORT))
+
+
+def write_login_config(unreachable: tuple[str, ...]) -> None:
+    """Writes the ssh_config for logging in to the hosts. The `unreachable` ones refuse at once."""
+    text = (f"IdentityFile {key_file('root')}\nIdentitiesOnly yes\n"
+            f"KexAlgorithms curve25519-sha256\nCiphers aes128-gcm@openssh.com\n"
+            f"UserKnownHostsFile {Path.cwd()}/sshd_known_hosts\nGlobalKnownHostsFile none\n")
+    for node in REMOTE_NODES:
+        # Each host has its own address, or else paxos-ctl would use one connection for all.
+        port = CLOSED_PORT if node in unreachable else SSHD_PORT
+        text += f"Host {node}\nHostName 127.0.1.{node[1:]}\nPort {port}\n"
+    Path("login_config.new").write_text(text)
+    Path("login_config.new").replace("login_config")
 
 
 class Cluster:
@@ -139,9 +128,10 @@ class Cluster:
     def __init__(self, layout: str) -> None:
         self.layout = layout
         self.node_socket = self.directory(FIRST_NODE) / "paxos.sock"
-        self.down: tuple[str, ...] = ()
+        self.down: dict[str, int] = {}  # the process IDs of the suspended nodes
         self.known_hosts: set[str] = set()
-        for folder in ("users", "inventory", "keys", "unreachable"):
+        self.members = list(REMOTE_NODES) if layout == REMOTE else []
+        for folder in ("users", "inventory", "keys"):
             Path(folder).mkdir(mode=0o700)
         Path("password").touch(mode=0o600)
         Path("password").write_text(PASSWORD)
@@ -153,9 +143,49 @@ class Cluster:
             return Path(f"/var/lib/paxos/{NAME}")
         return Path(f"state/paxos/{NAME}/{node}").absolute()
 
-    def active_bundles(self, nodes: Iterable[str]) -> dict[str, Bundle]:
-        """Returns the trust bundle that each node uses, for the nodes that have one."""
-        paths = {node: self.directory(node) / "bundle.kept" for node in nodes}
+    def preinstall_binary(self) -> None:
+        """Links the binary into each remote node's directory, which saves three uploads."""
+        if self.layout == REMOTE:
+            for node in REMOTE_NODES:
+                self.directory(node).mkdir(mode=0o700, parents=True, exist_ok=True)
+                os.link(BINARIES / "paxos-ctl", self.directory(node) / "paxos")
+
+    def running_binaries(self) -> dict[str, bool]:
+        """Returns, for each running node and sidecar, whether it runs the upgraded binary."""
+        pid_files = {node: self.directory(node) / "paxos.pid" for node in self.members}
+        pid_files.update({host: sidecar_directory(host) / "sidecar.pid" for host in SIDECARS})
+        is_upgraded = {}
+        for host, path in pid_files.items():
+            try:
+                size = Path(f"/proc/{path.read_text().split()[0]}/exe").stat().st_size
+            except (FileNotFoundError, IndexError):
+                continue
+            is_upgraded[host] = size == UPGRADED_BINARY.stat().st_size
+        return is_upgraded
+
+    def files_digest(self) -> bytes:
+        """Returns a digest of the credentials and settings of all hosts and applications.
+
+        A restart changes the digest too, because it includes the pid files.
+        """
+        folders = [Path("applications"), Path("state"), self.directory(FIRST_NODE),
+                   Path("system/etc/upper")]
+        paths = [Path("users/known_hosts")]
+        for folder in folders:
+            for parent, subfolders, names in os.walk(folder):
+                subfolders[:] = sorted(set(subfolders) - DATA_FOLDERS)
+                paths += [Path(parent, name) for name in sorted(names)
+                          if not IRRELEVANT_FILE.fullmatch(name)]
+        digest = hashlib.sha256()
+        for path in paths:
+            # A node may delete a temporary file at any time.
+            with contextlib.suppress(FileNotFoundError):
+                digest.update(bytes(path) + path.read_bytes())
+        return digest.digest()
+
+    def active_bundles(self) -> dict[str, Bundle]:
+        """Returns the trust bundle that each member uses, for the members that have one."""
+        paths = {node: self.directory(node) / "bundle.kept" for node in self.members}
         return {node: Bundle.read(path) for node, path in paths.items() if path.exists()}
 
     def set_outage(self, unreachable: tuple[str, ...], down: tuple[str, ...]) -> None:
@@ -163,27 +193,31 @@ class Cluster:
 
         This replaces the previous outage, so two empty tuples end it.
         """
-        for path in Path("unreachable").iterdir():
-            path.unlink()
-        for node in unreachable:
-            Path("unreachable", node).touch()
+        if self.layout != LOCAL:
+            write_login_config(unreachable)
         for node in set(down) - set(self.down):
-            os.kill(read_pid(self.directory(node)), signal.SIGSTOP)
+            self.down[node] = listening_pid(self.directory(node) / "paxos.sock")
+            os.kill(self.down[node], signal.SIGSTOP)
         for node in set(self.down) - set(down):
-            os.kill(read_pid(self.directory(node)), signal.SIGCONT)
-        self.down = down
+            os.kill(self.down.pop(node), signal.SIGCONT)
 
     def try_to_make_leader(self, node: str) -> None:
         subprocess.run(["paxos", "--socket", str(self.node_socket), "leader", "transfer", node],
                        capture_output=True, timeout=COMMAND_SECONDS_MAX)
 
-    def members(self) -> list[str]:
-        if self.layout == REMOTE:
-            return list(REMOTE_NODES)
-        if not self.node_socket.exists():
-            return []
-        output = run("paxos", "--socket", str(self.node_socket), "members", "--json")
-        return [member["name"] for member in json.loads(output)["members"]]
+    def has_leader(self, node: str) -> bool:
+        path = self.directory(node) / "paxos.sock"
+        command = ["paxos", "--socket", str(path), "status", "--json"]
+        response = subprocess.run(command, capture_output=True, timeout=COMMAND_SECONDS_MAX)
+        return bool(json.loads(response.stdout).get("leader"))
+
+    def refresh_members(self) -> None:
+        """Asks the first node for the members. Keeps the last list if that node is not running."""
+        if self.layout != REMOTE:
+            command = ["paxos", "--socket", str(self.node_socket), "members", "--json"]
+            response = subprocess.run(command, capture_output=True, timeout=COMMAND_SECONDS_MAX)
+            if response.returncode == 0:
+                self.members = [member["name"] for member in json.loads(response.stdout)["members"]]
 
     def write_inventory(self, operator: str, inventory: Inventory) -> Path:
         """Writes an operator's inventory file, in Ansible's format, and returns its path."""
@@ -252,50 +286,3 @@ class Cluster:
             self.known_hosts |= lines
             Path("known_hosts").write_text("\n".join(sorted(self.known_hosts)) + "\n")
             Path("known_hosts").replace("users/known_hosts")
-
-
-class Controller:
-    """A running paxos-ctl, whose standard input is a terminal so that it asks for confirmation.
-
-    Its output goes into a pipe that holds a single write. The process therefore cannot run far
-    ahead of the reader, and a signal arrives near the chosen step even on a busy machine.
-    """
-
-    defect = ""  # the bug to simulate, if any; see defects.py
-
-    def __init__(self, args: list[str]) -> None:
-        # With O_DIRECT, each write takes a whole page of the pipe, which has only one page.
-        self.pipe, writer = os.pipe2(os.O_DIRECT | os.O_CLOEXEC)
-        fcntl.fcntl(writer, fcntl.F_SETPIPE_SZ, PAGE_BYTES)
-        self.keyboard, terminal = os.openpty()
-        self.process = subprocess.Popen(command_line(args, self.defect), stdin=terminal,
-                                        stdout=writer, stderr=writer)
-        os.close(writer)
-        os.close(terminal)
-        self.output = ""
-
-    def read_until(self, condition: Callable[[], bool]) -> bool:
-        """Collects output until `condition` holds. Returns False if the output ends first."""
-        deadline = time.monotonic() + COMMAND_SECONDS_MAX
-        while not condition():
-            if not select.select([self.pipe], [], [], max(0, deadline - time.monotonic()))[0]:
-                raise TimeoutError(f"paxos-ctl hangs after printing: {self.output}")
-            data = os.read(self.pipe, 1 << 16)
-            if not data:
-                return False
-            self.output += data.decode(errors="replace")
-        return True
-
-    def is_prompting(self) -> bool:
-        return self.output.endswith("[y/N] ")
-
-    def confirm(self) -> None:
-        self.output += "yes\n"
-        os.write(self.keyboard, b"yes\n")
-
-    def wait(self) -> int:
-        self.read_until(lambda: False)
-        status = self.process.wait(COMMAND_SECONDS_MAX)
-        os.close(self.pipe)
-        os.close(self.keyboard)
-        return status

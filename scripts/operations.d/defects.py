@@ -17,19 +17,19 @@ DEFECTS = {"refuses": "progress", "revokes-nothing": "access", "keeps-host-ca": 
 def command_line(args: list[str], defect: str) -> list[str]:
     """Returns the command to run in place of `paxos-ctl ARGS`. `defect` may be empty."""
     if defect == "refuses" and args[0] == "keys":
-        return ["sh", "-c", "echo 'hint: use the newest copy of the keys directory'; exit 78"]
+        return ["sh", "-c", "exit 78"]
     if defect == "revokes-nothing" and args[:2] == ["keys", "revoke"]:
         return ["true"]
     if defect == "keeps-host-ca" and args[:4] == ["keys", "rotate", "--ca", "host"]:
-        # Stop the rotation before its last stage, in which the old CA is dropped.
-        return ["paxos-ctl", *args, "--until", "switched"]
+        # Stop the rotation before the stage in which the old CA is dropped, and report success.
+        return ["sh", "-c", 'paxos-ctl "$@" --until switched; true', "sh", *args]
     return ["paxos-ctl", *args]
 
 
 def sequence_for_defects() -> Sequence:
     """Returns the commands to run with each defect: deploy, issue a certificate, rotate a CA.
 
-    run.py adds a revocation to the end of every sequence, and that exposes "revokes-nothing".
+    The final check of every sequence has a revocation, and that exposes "revokes-nothing".
     """
     def step(verb: str, *arguments: str) -> Step:
         return Step(Command(OPERATORS[0], verb, arguments, inventory))

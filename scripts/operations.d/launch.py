@@ -1,9 +1,9 @@
 """Checks access control under random sequences of operations.
 
-Two simulated operators use paxos-ctl to deploy a cluster, and to issue, renew, rotate and revoke
-keys. Their commands may be killed and resumed, wait at the prompt while the other operator works,
-or use an outdated copy of the keys directory. Within 5 s after each successful command, every user
-must have exactly the expected permissions, on both old and new connections.
+Two simulated operators use paxos-ctl to deploy a cluster, and to issue, renew, rotate, revoke and
+repair keys. Their commands may be killed and resumed, wait at the prompt while the other operator
+works, or use an outdated copy of the keys directory. Within 5 s after each successful command,
+every user must have exactly the expected permissions, on both old and new connections.
 
 Each sequence has its own process, mount and network namespaces. The script needs root, Python 3.10,
 OpenSSH's client and server, iproute2 and overlayfs. It exits with 0 if all sequences pass, with 1
@@ -34,13 +34,16 @@ from pathlib import Path
 from defects import DEFECTS
 from fixtures.namespaces import BASE_PACKAGES, copy_code, isolated, missing
 from fixtures.programs import ROOT, Programs, add_programs_option, find_programs
-from sequence import draw
+from generator import draw
 
 MODULES = Path(__file__).resolve().parent
 PASSED, FAILED, CANNOT_RUN = 0, 1, 69
 SEQUENCE_SECONDS_MAX = 900
 POLL_SECONDS = 0.2
 MEMORY_BYTES_PER_JOB = 1 << 30
+# The summary counts how many of these commands succeeded. A command may have several verbs.
+HEADLINES = {"revocations": ("revoke", "revoke node"), "rotations": ("rotate",),
+             "renewals": ("renew",), "repairs": ("repair",)}
 # The tools that a run needs, and their Debian packages.
 PACKAGES = {**BASE_PACKAGES, "/usr/sbin/sshd": "openssh-server", "useradd": "passwd"}
 # A prefix that runs a command in new namespaces, with a working loopback interface.
@@ -108,6 +111,18 @@ def make_workspace(jobs: int) -> Path:
     return workspace
 
 
+def install_code(workspace: Path, programs: Programs) -> None:
+    """Copies the programs and modules to the workspace, and makes a binary to upgrade to."""
+    copy_code(workspace, programs, MODULES)
+    compileall.compile_dir(workspace / "lib", quiet=1)
+    upgraded = workspace / "bin/upgraded/paxos"
+    upgraded.parent.mkdir()
+    shutil.copy(workspace / "bin/paxos-ctl", upgraded)
+    # The extra byte changes the checksum, and lets a check recognise the binary by its size.
+    with open(upgraded, "ab") as file:
+        file.write(b"\0")
+
+
 def run_sequence(workspace: Path, seed: int | str, keep: bool, stop: threading.Event) -> Result:
     """Runs one sequence with run.py, in new namespaces. Setting `stop` kills it.
 
@@ -147,7 +162,15 @@ def summarize(results: dict[int, Result]) -> int:
     groups: dict[str, list[str]] = {}
     for label, count in sorted(counts.items()):
         group, name = label.split(": ")
-        groups.setdefault(group, []).append(f"{name} {count}")
+        if group == "tried":
+            succeeded = counts[f"succeeded: {name}"]
+            groups.setdefault("commands that succeeded", []).append(f"{name} {succeeded}/{count}")
+        elif group != "succeeded":
+            groups.setdefault(group, []).append(f"{name} {count}")
+    for headline, verbs in HEADLINES.items():
+        succeeded = sum(counts[f"succeeded: {verb}"] for verb in verbs)
+        tried = sum(counts[f"tried: {verb}"] for verb in verbs)
+        groups.setdefault("succeeded", []).append(f"{succeeded} of {tried} {headline}")
     for group, items in groups.items():
         print(f"{group}: {', '.join(items)}")
     failed = [seed for seed, result in results.items() if result.violations]
@@ -171,8 +194,7 @@ def run_all(options: argparse.Namespace, seeds: range) -> int:
     workspace = make_workspace(options.jobs)
     threads, stop, results = ThreadPoolExecutor(options.jobs), threading.Event(), {}
     try:
-        copy_code(workspace, options.programs, MODULES)
-        compileall.compile_dir(workspace / "lib", quiet=1)
+        install_code(workspace, options.programs)
         if options.keep:
             print(f"transcripts and logs will stay in {workspace}", flush=True)
         run = partial(run_sequence, workspace, keep=options.keep, stop=stop)

@@ -2,17 +2,17 @@
 
 Permissions come from certificates, and from the *entries* that a deployment installs. An entry
 gives one user permissions such as "write:a/,read:b/" on one host, which is a node or a sidecar.
-paxos-ctl prints a *plan* of the entries that it will change, and the model applies that plan.
+A deployment's JSON *plan* lists the entries that it changes, and the model applies that plan.
 
-A command that fails or is killed may have applied any part of its plan. The model therefore keeps a
-set of possible values for each entry until a later command succeeds, and predicts `Bounds`.
+A command that fails or is killed may have made any part of its changes. The model therefore keeps
+a set of possible values for each entry until a later command succeeds, and predicts `Bounds`.
 """
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from typing import Dict, FrozenSet, Iterable, Tuple
+from typing import Any, Dict, FrozenSet, Iterable, Tuple
 
 from sequence import COMPANY_CAS, FIRST_NODE, Inventory
 
@@ -34,10 +34,9 @@ EXCESS = "without permission"
 # that the sidecar may do. These are the user and the value of that entry, as a plan prints them.
 TOKEN_HOLDERS, SIDECAR_PERMISSIONS = "clients with the token", "the sidecar's rights"
 
-PLAN_BODY = re.compile(r"^to do for .*\n((?:  .*\n)*)", re.M)
 FINGERPRINT_OR_ADDRESS = re.compile(r" \(SHA256:\S+\)| at 127\.0\.0\.1:\d+")
-CHANGED_ENTRY = re.compile(
-    r"    ([-+~]) ((?:person|principal|account|group|sidecar|user|clients) .*?): (.*)")
+# A node may take this long to notice that a certificate has expired.
+EXPIRY_SECONDS = 1.0
 
 
 def actions(permissions: str, among: Actions = EVERYTHING) -> Actions:
@@ -101,8 +100,7 @@ class Certificate:
     text: str
     unrevoked: Bounds = YES  # NO once it is revoked by name
     trusted: Bounds = YES  # whether the nodes trust its CA
-    # The time on the monotonic clock after which the certificate may have expired.
-    valid_until: float = float("inf")
+    expires: float = float("inf")  # in seconds since 1970
     serial_unrevoked: Bounds = YES  # NO once it is revoked by serial number
 
 
@@ -123,45 +121,22 @@ def entries_of(inventory: Inventory) -> Entries:
     return entries
 
 
-def steps_begun(output: str) -> int:
-    """Counts the steps that paxos-ctl has started. It prints a line with "- " for each."""
-    return len(re.findall(r"^- ", output, re.M))
-
-
 @dataclass
 class Plan:
-    """The plan that paxos-ctl prints before it acts. It looks like this:
+    """The old and the new values of the entries that a deployment changes."""
 
-        to do for cluster ops:
-          n1, n2: set who may do what
-            ~ person app (SHA256:abc): write -> read:a/
-          2 other steps on s1
-    """
-
-    steps: int = 0
-    hosts: set[str] = field(default_factory=set)
-    # The old and the new values of the entries that the plan changes.
     before: Entries = field(default_factory=dict)
     after: Entries = field(default_factory=dict)
 
     @staticmethod
-    def parse(output: str) -> Plan:
+    def of(result: dict[str, Any]) -> Plan:
+        """Reads the JSON result of `plan`, or of a command that has executed a plan."""
         plan = Plan()
-        hosts: list[str] = []  # those of the current step
-        for line in "".join(PLAN_BODY.findall(output)).splitlines():
-            line = FINGERPRINT_OR_ADDRESS.sub("", line)
-            if change := CHANGED_ENTRY.fullmatch(line):
-                mark, who, text = change.groups()
-                values = {"+": [ABSENT, text], "-": [text, ABSENT], "~": text.split(" -> ")}[mark]
-                for host in hosts:
-                    plan.before.setdefault((host, who), values[0])
-                    plan.after[host, who] = values[-1]
-            elif not line.startswith("   "):
-                # A step, or a summary of several steps.
-                hosts = re.findall(r"\b[ns]\d+\b", line.partition(":")[0])
-                plan.hosts.update(hosts)
-                summary = re.match(r"  (\d+) (?:other )?steps?\b", line)
-                plan.steps += int(summary[1]) if summary else 1
+        for change in result.get("access", []):
+            who = FINGERPRINT_OR_ADDRESS.sub("", change["who"])
+            for host in change["hosts"]:
+                plan.before.setdefault((host, who), change["before"] or ABSENT)
+                plan.after[host, who] = change["after"] or ABSENT
         return plan
 
 
@@ -187,12 +162,27 @@ class Model:
     def key_is_valid(self, key: str) -> Bounds:
         return self.unrevoked_keys.get(key, YES)
 
+    def unrevoked(self, certificate: Certificate) -> Bounds:
+        """Returns whether a certificate has escaped every revocation, including that of its CA."""
+        return (certificate.unrevoked & certificate.serial_unrevoked & certificate.trusted
+                & self.key_is_valid(certificate.key))
+
+    def validity(self, certificate: Certificate, now: float) -> Bounds:
+        if now < certificate.expires:
+            return self.unrevoked(certificate)
+        is_noticed = now > certificate.expires + EXPIRY_SECONDS
+        return self.unrevoked(certificate) & (NO if is_noticed else MAYBE)
+
     def certified(self, certificate: Certificate, now: float) -> Bounds:
         """Returns what a certificate allows at the time `now`."""
         allowed = actions(certificate.permissions)
-        return (Bounds(allowed, allowed) & certificate.unrevoked & certificate.trusted
-                & certificate.serial_unrevoked & self.key_is_valid(certificate.key)
-                & (YES if now < certificate.valid_until else MAYBE))
+        return Bounds(allowed, allowed) & self.validity(certificate, now)
+
+    def snapshot(self) -> Model:
+        """Returns a model with the entries as they are now."""
+        model = Model()
+        model.entries = dict(self.entries)
+        return model
 
     def goal(self, inventory: Inventory, known_sidecars: Iterable[str]) -> Entries:
         """Returns the entries that a deployment should leave on the hosts that it knows."""
@@ -212,12 +202,13 @@ class Model:
         return [entry for entry, value in plan.after.items()
                 if not {plan.before[entry], value} & self.possible(entry)]
 
-    def apply_partly(self, plan: Plan) -> None:
-        """Records that any part of the plan may have been applied, and its hosts may be stopped."""
-        for entry, value in plan.after.items():
-            self.entries[entry] = self.possible(entry) | {value}
+    def apply_partly(self, goal: Entries, hosts: set[str]) -> None:
+        """Records that `hosts` may have any part of the goal, and may be stopped."""
+        for entry, value in goal.items():
+            if entry[0] in hosts:
+                self.entries[entry] = self.possible(entry) | {value}
         # The first node must serve regardless, because the checks write through it.
-        self.serving -= plan.hosts - {FIRST_NODE}
+        self.serving -= hosts - {FIRST_NODE}
 
     def apply(self, entries: Entries) -> None:
         self.entries.update({entry: frozenset([value]) for entry, value in entries.items()})

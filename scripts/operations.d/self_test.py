@@ -9,29 +9,37 @@ actions, NO forbids all, and MAYBE allows any result. `draw(seed)` generates a s
 
 from __future__ import annotations
 
+import json
+import tempfile
 import unittest
 from pathlib import Path
 from unittest.mock import Mock
 
-from commands import OPERATIONS, KeysDirectory, Resume, World
+from applications import Application
 from connections import Connection, Marker
-from model import (ABSENT, EVERYTHING, MAYBE, NO, NOTHING, YES, Actions, Bounds, Certificate, Model,
-                   Plan, actions, narrows)
-from sequence import COMPOUND_COMMANDS, EDIT_WEIGHTS, INTERRUPTIBLE, PROMPTING, REMOTE, draw
+from controller import Output
+from generator import EDIT_WEIGHTS, INTERRUPTIBLE, PROMPTING, draw
+from key_commands import Revoke
+from model import (ABSENT, EVERYTHING, EXPIRY_SECONDS, MAYBE, NO, NOTHING, YES, Actions, Bounds,
+                   Certificate, Model, Plan, actions, narrows)
+from procedures import PROCEDURES
+from resume import Resume
+from runner import OPERATIONS
+from sequence import REMOTE
 from users import Channel, User
+from world import KeysDirectory, World
 
-# The output of a deployment that has printed its plan, and has begun its first step.
-OUTPUT = """\
-to do for cluster ops:
-  n1, n2: set who may do what
-    ~ person app (SHA256:abc): write -> read:a/
-  sidecar s1: restart, and wait until it reaches a node
-    - user web: read
-    + clients at 127.0.0.1:2379 with the token: the sidecar's rights
-- n1, n2: set who may do what
-try next:
-  ssh n3 paxos status
-"""
+# The JSON result of a deployment, without the fields that the model does not read.
+RESULT = {"event": "done", "ok": True, "access": [
+    {"hosts": ["n1", "n2"], "who": "person app (SHA256:abc)", "before": "write",
+     "after": "read:a/"},
+    {"hosts": ["s1"], "who": "user web", "before": "read", "after": None},
+    {"hosts": ["s1"], "who": "clients at 127.0.0.1:2379 with the token", "before": None,
+     "after": "the sidecar's rights"}]}
+EVENTS = [{"event": "step", "host": "n1", "state": "begun", "step": "start"},
+          {"event": "step", "host": "n1", "state": "done", "step": "start"},
+          {"event": "bytes", "host": "n3", "sent": 1, "total": 2},
+          {"event": "step", "host": None, "state": "begun", "step": "sidecar s1: restart"}]
 # The model's key for the permissions of the person `app` on the node n1.
 APP = ("n1", "person app")
 MARKER = Marker("marker", 1)
@@ -43,9 +51,10 @@ class GeneratorTest(unittest.TestCase):
         self.assertNotEqual(draw(1), draw(2))
 
     def test_every_command_edit_and_disturbance_is_drawn(self) -> None:
-        steps = [step for seed in range(200) for step in draw(seed).steps]
-        self.assertEqual({step.command.verb for step in steps}, {*OPERATIONS, *COMPOUND_COMMANDS})
-        self.assertEqual({step.command.verb for step in steps if step.signal}, set(INTERRUPTIBLE))
+        steps = [step for seed in range(300) for step in draw(seed).steps]
+        self.assertEqual({step.command.verb for step in steps}, {*OPERATIONS, *PROCEDURES})
+        self.assertEqual({step.command.verb for step in steps if step.signal},
+                         {*INTERRUPTIBLE, "restore"})
         self.assertEqual({step.command.verb for step in steps if step.confirms_late},
                          set(PROMPTING))
         kinds = {kind for step in steps for kind, _scope, _name in step.command.inventory.values}
@@ -55,9 +64,20 @@ class GeneratorTest(unittest.TestCase):
         self.assertGreaterEqual(sum(draw(seed).layout == REMOTE for seed in range(200)), 100)
 
 
+class OutputTest(unittest.TestCase):
+    def test_steps_and_the_result_are_read_from_complete_lines(self) -> None:
+        output = Output("".join(f"{json.dumps(event)}\n" for event in EVENTS) + "warning: x\n")
+        self.assertEqual(output.steps(), ["n1: start", "sidecar s1: restart"])
+        self.assertEqual(output.hosts(), {"n1", "s1"})
+        output.text += json.dumps(RESULT)
+        self.assertEqual(output.result(), {})
+        output.text += "\n"
+        self.assertEqual(output.result(), RESULT)
+
+
 class ModelTest(unittest.TestCase):
     def setUp(self) -> None:
-        self.plan, self.model = Plan.parse(OUTPUT), Model()
+        self.plan, self.model = Plan.of(RESULT), Model()
         self.model.apply(self.plan.before)
 
     def test_permissions_combine_and_writing_includes_reading(self) -> None:
@@ -69,19 +89,14 @@ class ModelTest(unittest.TestCase):
         self.assertTrue(narrows("read", "write:a/,read:b/"))
         self.assertFalse(narrows("read:a/", "write:a/,read:b/"))
 
-    def test_a_plan_is_parsed_by_host(self) -> None:
-        self.assertEqual((self.plan.steps, self.plan.hosts), (2, {"n1", "n2", "s1"}))
+    def test_a_plan_is_read_by_host(self) -> None:
         self.assertEqual(self.plan.after, {
             APP: "read:a/", ("n2", "person app"): "read:a/", ("s1", "user web"): ABSENT,
             ("s1", "clients with the token"): "the sidecar's rights"})
 
-    def test_summarized_steps_are_counted(self) -> None:
-        for lines, steps in [("12 steps on n1, s1", 12), ("n1: start\n  2 other steps on s1", 3)]:
-            plan = Plan.parse(f"to do for cluster ops:\n  {lines}\n")
-            self.assertEqual((plan.steps, plan.hosts), (steps, {"n1", "s1"}))
-
     def test_an_interrupted_plan_allows_both_values_until_it_is_finished(self) -> None:
-        self.model.apply_partly(self.plan)
+        self.model.apply_partly(self.plan.after, {"n1"})
+        self.assertEqual(self.model.granted("n2", "person app"), YES)
         self.assertEqual(self.model.granted(*APP), Bounds(must=actions("read:a/"), may=EVERYTHING))
         self.model.apply(self.plan.after)
         self.assertEqual(self.model.granted(*APP).may, actions("read:a/"))
@@ -102,9 +117,20 @@ class ModelTest(unittest.TestCase):
         certificate.trusted = MAYBE
         self.assertEqual(self.model.certified(certificate, now=0), NO)
 
+    def test_an_expired_certificate_has_no_access(self) -> None:
+        certificate = Certificate("alice", "write", key="key", text="", expires=100)
+        times = (99, 100, 101 + EXPIRY_SECONDS)
+        self.assertEqual([self.model.certified(certificate, now) for now in times],
+                         [YES, MAYBE, NO])
+
+    def test_a_rotation_must_not_lock_out_an_application_that_it_knows(self) -> None:
+        certificate = Certificate("shop", "write", key="key", text="", trusted=NO)
+        self.assertEqual(Application("shop", certificate, True).bounds(self.model, now=0), YES)
+        self.assertEqual(Application("shop", certificate, False).bounds(self.model, now=0), NO)
+
 
 class ResumeTest(unittest.TestCase):
-    OLDER, NEWER = "20260101T000000.1Z", "20260101T000000.2Z"
+    OLDER, NEWER, OWN = (f"20260101T000000.{number}Z" for number in (1, 2, 3))
 
     def resume(self, chosen: str, warned: str, has_newer_begun: bool = True) -> tuple[bool, int]:
         """Simulates a `resume` that continues the run `chosen`, and warns about the run `warned`.
@@ -112,11 +138,18 @@ class ResumeTest(unittest.TestCase):
         The older run has just been interrupted. Returns whether the model then counts it as
         finished, and the number of violations.
         """
-        older, world = Mock(), World(Mock())
-        runs = {self.OLDER: older, self.NEWER: Mock(has_begun=has_newer_begun)}
-        resume = Resume(world, KeysDirectory(Path(), runs={**runs}, interrupted_run=older), Mock())
-        resume.resumed = [older]
-        resume.succeeded(f"resuming run {chosen}\nwarning: run {warned} (deploy) is unfinished")
+        older, world = Mock(spec=Revoke), World(Mock())
+        with tempfile.TemporaryDirectory() as folder:
+            keys = KeysDirectory(Path(folder))
+            resume = Resume(world, keys, Mock())
+            resume.interrupted = older
+            keys.runs = {self.OLDER: older, self.OWN: resume,
+                         self.NEWER: Mock(spec=Revoke, has_begun=has_newer_begun)}
+            (keys.path / "runs").mkdir()
+            for run in keys.runs:
+                begin = {"verb": "keys revoke", "words": [chosen if run == self.OWN else run]}
+                (keys.path / f"runs/{run}.jsonl").write_text(json.dumps(begin))
+            resume.succeeded(Output(f"warning: run {warned} is unfinished\n"))
         return older.succeeded.called, len(world.violations)
 
     def test_an_interrupted_run_may_wait_only_for_a_newer_run_and_with_a_warning(self) -> None:
@@ -160,6 +193,16 @@ class ComparisonTest(unittest.TestCase):
         assert self.channel.held
         self.channel.held.close()
         self.assertEqual(self.user.mismatches(MARKER, must_serve=True), "")
+
+    def test_a_probe_is_repeated_once_the_files_or_the_prediction_change(self) -> None:
+        self.assertEqual(self.user.mismatches(MARKER, True, b"files"), "")
+        self.actual = NOTHING
+        self.assertEqual(self.user.mismatches(MARKER, True, b"files"), "")
+        self.assertIn("despite permission", self.user.mismatches(MARKER, True, b"other files"))
+        self.actual = EVERYTHING
+        self.assertEqual(self.user.mismatches(MARKER, True, b"files"), "")
+        self.predicted = NO
+        self.assertIn("without permission", self.user.mismatches(MARKER, True, b"files"))
 
     def test_a_lockout_is_reported_unless_the_host_may_be_down(self) -> None:
         self.actual = NOTHING

@@ -17,12 +17,14 @@ from pathlib import Path
 from typing import Callable
 
 import paxos
-from cluster import Cluster, etcd_port, sidecar_directory
+from applications import Application
+from cluster import etcd_port, sidecar_directory
 from connections import (CLOSED, RESPONSE_SECONDS_MAX, Batch, Connection, Etcd, Http, Library,
                          Marker, Watch)
 from model import (EVERYTHING, EXCESS, MAYBE, NOTHING, PREFIXES, TOKEN_HOLDERS, YES, Actions,
-                   Bounds, Certificate, Model)
+                   Bounds, Certificate)
 from sequence import ACCOUNTS, FIRST_NODE, PRINCIPALS, REMOTE_NODES, SIDECARS
+from world import World
 
 # Access must match the model this long after a command has exited.
 SETTLE_SECONDS = 5.0
@@ -46,6 +48,7 @@ class Channel:
     always_connects: bool = False
     # Whether an open connection must gain the permissions that its user is granted later.
     gains_permissions: bool = True
+    stays_open: bool = True  # whether the channel holds a connection between two checks
     held: Connection | None = None
     # What succeeded when the held connection was opened.
     at_login: Actions = NOTHING
@@ -72,7 +75,7 @@ class Channel:
                 results["new"] = new.probe(marker, bounds.must)
             except CLOSED:
                 results["new"] = NOTHING
-            if results["new"] and not self.held:
+            if results["new"] and self.stays_open and not self.held:
                 self.held, self.at_login = new, results["new"]
             elif new:
                 new.close()
@@ -94,14 +97,20 @@ class User:
     probes: Counter[str] = field(default_factory=Counter)  # statistics for the summary
     # What the last new connection of the first channel could do.
     observed: Actions = NOTHING
+    # The digest of the hosts' files and the prediction, when a probe last matched the model.
+    verified: tuple[bytes, Bounds] | None = None
 
-    def mismatches(self, marker: Marker, must_serve: bool) -> str:
+    def mismatches(self, marker: Marker, must_serve: bool, files: bytes | None = None) -> str:
         """Probes all channels, and describes each result that contradicts the model.
 
-        Without `must_serve`, the host may be stopped, so only excess access is a mismatch.
+        Without `must_serve`, the host may be stopped, so only excess access is a mismatch. If the
+        digest `files` is given, a probe that has passed with it and the same prediction is not
+        repeated.
         """
         # `& MAYBE` keeps what is allowed, but requires nothing. `& YES` changes nothing.
         bounds = self.bounds() & (YES if must_serve else MAYBE)
+        if self.verified == (files, bounds):
+            return ""
         precision = "exact" if bounds.must == bounds.may else "range"
         found: dict[str, list[str]] = {}
         for channel in self.channels:
@@ -113,6 +122,7 @@ class User:
                 mismatch = bounds.mismatch(channel.tries, succeeded)
                 if mismatch:
                     found.setdefault(mismatch, []).append(f"{age} {channel.kind}")
+        self.verified = (files, bounds) if files and not found else None
         return "; ".join(f"{what} ({', '.join(where)})" for what, where in found.items())
 
     def retire(self) -> None:
@@ -140,12 +150,12 @@ def http_channels(kind: str, connect: Callable[[], Http]) -> list[Channel]:
 
 
 class Users:
-    def __init__(self, cluster: Cluster, model: Model) -> None:
-        self.cluster, self.model = cluster, model
+    def __init__(self, world: World) -> None:
+        self.cluster, self.model, self.applications = world.cluster, world.model, world.applications
         self.users: dict[str, User] = {}
         self.rounds = 0
         self.threads = ThreadPoolExecutor(THREADS)
-        self.administrator = paxos.Client(socket=str(cluster.node_socket), timeout=30)
+        self.administrator = paxos.Client(socket=str(self.cluster.node_socket), timeout=30)
 
     def add_login(self, name: str, node: str, key: str, certificate: str | None,
                   bounds: Callable[[], Bounds]) -> None:
@@ -192,12 +202,20 @@ class Users:
                 host, lambda: model.granted(host, who) & model.granted(host, f"sidecar {host}"),
                 channels))
 
+    def add_application(self, application: Application) -> None:
+        """Adds an application, which logs in afresh with the files in its own folder."""
+        command = ["paxos", "-F", str(application.folder / "ssh_config"), "--to", FIRST_NODE]
+        channel = Channel("application", lambda: Batch(command), always_connects=True,
+                          stays_open=False)
+        self.users.setdefault(f"application {application.name}", User(
+            FIRST_NODE, lambda: application.bounds(self.model, time.time()), [channel]))
+
     def certified(self, certificate: Certificate) -> Bounds:
-        return self.model.certified(certificate, time.monotonic())
+        return self.model.certified(certificate, time.time())
 
     def discover(self) -> None:
         """Adds the model's new users. Users who lost access stay, to check that it is denied."""
-        members = self.cluster.members()
+        members = self.cluster.members
         for host, who in self.model.entries:
             if host in members or host in SIDECARS:
                 self.add_entry(host, who)
@@ -205,6 +223,9 @@ class Users:
             for node in members:
                 self.add_login(f"certificate {number} ({certificate.name})", node, certificate.key,
                                certificate.text, partial(self.certified, certificate))
+        for application in self.applications.values():
+            if application.certificate:
+                self.add_application(application)
         for user in self.users.values():
             if user.host not in SIDECARS and user.host not in members:
                 user.retire()
@@ -213,7 +234,7 @@ class Users:
         """Returns the users who could do more through one node than through another."""
         observed: dict[str, set[Actions]] = {}
         for name, user in self.users.items():
-            if user.channels and user.host in REMOTE_NODES:
+            if user.channels and user.host in REMOTE_NODES and " on " in name:
                 observed.setdefault(name.rpartition(" on ")[0], set()).add(user.observed)
         return [name for name, results in observed.items() if len(results) > 1]
 
@@ -224,17 +245,21 @@ class Users:
         puts = [paxos.Op.put(f"{prefix}marker", value) for prefix in PREFIXES]
         return Marker(value, self.administrator.txn([], puts)["revision"])
 
-    def check(self) -> list[str]:
-        """Probes all users until they match the model. Returns the mismatches that persist."""
+    def check(self, repeats_probes: bool) -> list[str]:
+        """Probes all users until they match the model. Returns the mismatches that persist.
+
+        Without `repeats_probes`, users for whom nothing has changed are skipped.
+        """
         deadline, pause = time.monotonic() + SETTLE_SECONDS, FIRST_PAUSE_SECONDS
         self.cluster.distribute_known_hosts()
         self.discover()
+        files = None if repeats_probes else self.cluster.files_digest()
         mismatched, slow_rounds = dict.fromkeys(self.users, ""), 0
         while True:
             started = time.monotonic()
             marker = self.write_marker()
             texts = self.threads.map(
-                lambda user: user.mismatches(marker, user.host in self.model.serving),
+                lambda user: user.mismatches(marker, user.host in self.model.serving, files),
                 [self.users[name] for name in mismatched])
             mismatched = {name: text for name, text in zip(mismatched, texts) if text}
             if not mismatched:

@@ -106,7 +106,10 @@ impl Advise for KeysError {
                 "move the keys to a path without quotation marks, backslashes, dollar signs and \
                  control characters"
             }
-            Self::NoSigner { role: CaRole::Root, .. } => FIND_KEY,
+            Self::NoSigner { role: CaRole::Root, .. } => &ctl_hint!(
+                "{FIND_KEY}; if a new root key was lost during its rotation: {}",
+                "keys repair"
+            ),
             Self::NoSigner { .. } => {
                 &ctl_hint!("{FIND_KEY}; if it is lost, replace it: {}", "keys repair")
             }

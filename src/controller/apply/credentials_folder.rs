@@ -4,21 +4,24 @@
 //! Running clients read these files again, so every file is replaced by a rename. All new files are
 //! written before the first rename, so that a full disk cannot leave a new key with an old
 //! certificate. A client that reads between two renames succeeds at its next attempt.
+//!
+//! Root may write to a folder that belongs to an application, which can change it at any moment. So
+//! the folder is opened once, no symlink is followed, and only text that was checked is copied.
 
 use crate::facts::cluster::Cluster;
-use crate::files::{bounded, environment};
+use crate::files::environment;
 use crate::host::unless_missing;
 use crate::keys::files::make_directory;
 use crate::keys::{ClusterKeys, ConfigFiles, KeysError, own_lines};
 use crate::transport::pki::certify::{self, IssueError, PrivateKey, PublicKey};
 use crate::transport::pki::identity::is_person_name;
+use crate::transport::pki::no_follow::{self, Confined};
 use crate::wire::error::{Code, Failure};
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use tempfile::NamedTempFile;
 
 /// Begins the line of an ssh_config that records `--files-in`, so that a renewal keeps the paths.
 const FILES_IN: &str = "# Keep these files in the folder ";
@@ -62,16 +65,21 @@ fn refusal(path: &Path, reason: &str) -> Failure {
     Failure::new(Code::BadSettings, message, "give --write-to a new folder for each name")
 }
 
-/// Returns the text of a file in the folder, or an empty text if the file is missing.
-fn read(path: &Path) -> Result<String, Failure> {
-    match unless_missing(fs::symlink_metadata(path)).map_err(KeysError::file("access", path))? {
-        None => Ok(String::new()),
-        Some(found) if !found.is_file() => Err(refusal(path, "is not a regular file")),
-        Some(_) => {
-            let bytes = bounded::read_text(path).map_err(KeysError::file("read", path))?;
-            Ok(String::from_utf8_lossy(&bytes).into_owned())
-        }
-    }
+/// Returns the text and the mode of a file in `folder`. A missing file has an empty text.
+fn read(folder: &Confined, path: &Path) -> Result<(String, u32), Failure> {
+    let found = no_follow::split(path).and_then(|(_, name)| folder.read(name));
+    let found = unless_missing(found)
+        .map_err(|error| refusal(path, &format!("cannot be read: {error}")))?;
+    let (bytes, mode) = found.unwrap_or_default();
+    Ok((String::from_utf8_lossy(&bytes).into_owned(), mode))
+}
+
+/// The texts of the files that a folder already holds.
+#[derive(Default)]
+struct Installed {
+    known_hosts: String,
+    config: String,
+    key: String,
 }
 
 impl CredentialsFolder {
@@ -87,11 +95,41 @@ impl CredentialsFolder {
         let path = std::path::absolute(&path).map_err(|error| {
             Failure::usage(format!("invalid folder {path:?}: {error}"), "give the path of a folder")
         })?;
-        Ok(CredentialsFolder { name: name.to_owned(), path })
+        // Drop a trailing slash, with which the kernel would follow a symlink.
+        Ok(CredentialsFolder { name: name.to_owned(), path: path.components().collect() })
     }
 
     pub(crate) fn files(&self) -> ConfigFiles {
         ConfigFiles::in_folder(&self.path, &self.name)
+    }
+
+    /// Opens the folder if it exists. Fails if it must not hold credentials.
+    fn open(&self, keys: &ClusterKeys) -> Result<Option<Confined>, Failure> {
+        if self.path.is_symlink() {
+            return Err(refusal(&self.path, "is a symbolic link"));
+        }
+        let folder = unless_missing(Confined::open(&self.path))
+            .map_err(KeysError::file("open", &self.path))?;
+        let held = folder.as_ref().map_or_else(|| self.path.clone(), Confined::held_path);
+        let resolved = fs::canonicalize(&held).unwrap_or_else(|_| self.path.clone());
+        if resolved == keys.directory() || resolved == keys.directory().join("people") {
+            return Err(refusal(&self.path, "belongs to the keys directory"));
+        }
+        if fs::metadata(&held).is_ok_and(|found| found.mode() & 0o022 != 0) {
+            let failure = refusal(&self.path, "can be written by its group or by all users");
+            return Err(failure.with_hint("remove that permission with chmod go-w".to_owned()));
+        }
+        Ok(folder)
+    }
+
+    fn installed(&self, folder: Option<&Confined>) -> Result<Installed, Failure> {
+        let Some(folder) = folder else { return Ok(Installed::default()) };
+        let files = self.files();
+        Ok(Installed {
+            known_hosts: read(folder, &files.known_hosts)?.0,
+            config: read(folder, &files.config)?.0,
+            key: read(folder, &files.key)?.0,
+        })
     }
 
     /// Fails if writing the credentials would overwrite someone else's file, or leave a key that
@@ -102,28 +140,30 @@ impl CredentialsFolder {
         keys: &ClusterKeys,
         subject: Option<&PublicKey>,
     ) -> Result<(), Failure> {
+        self.check_installed(keys, subject, &self.installed(self.open(keys)?.as_ref())?)
+    }
+
+    fn check_installed(
+        &self,
+        keys: &ClusterKeys,
+        subject: Option<&PublicKey>,
+        installed: &Installed,
+    ) -> Result<(), Failure> {
         let (name, files) = (&self.name, self.files());
         let cluster = &keys.trust_bundle().cluster;
         if files.key == files.known_hosts || files.key == files.config {
             return Err(refusal(&files.key, "would also be the private key"));
         }
-        let resolved = fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
-        if resolved == keys.directory() || resolved == keys.directory().join("people") {
-            return Err(refusal(&self.path, "belongs to the keys directory"));
-        }
-        if fs::metadata(&self.path).is_ok_and(|found| found.mode() & 0o002 != 0) {
-            return Err(refusal(&self.path, "can be written by all users"));
-        }
         let ours = format!(" *.{cluster}.paxos ");
-        if read(&files.known_hosts)?.lines().any(|line| !line.is_empty() && !line.contains(&ours)) {
+        if installed.known_hosts.lines().any(|line| !line.is_empty() && !line.contains(&ours)) {
             return Err(refusal(&files.known_hosts, "lists other hosts"));
         }
-        let config = read(&files.config)?;
+        let config = &installed.config;
         if !config.is_empty() && !config.contains(&format!("/{name}-cert.pub")) {
             return Err(refusal(&files.config, &format!("is not the ssh_config of {name}")));
         }
         let has_private_key = subject.is_none_or(|key| keys.has_private_key(name, key));
-        let text = read(&files.key)?;
+        let text = &installed.key;
         let is_usable = match PrivateKey::from_openssh(text.trim()) {
             Ok(key) if subject.is_some_and(|it| it.key_data() == key.public_key().key_data()) => {
                 true
@@ -144,7 +184,18 @@ impl CredentialsFolder {
         keys: &ClusterKeys,
         files_in: Option<&str>,
     ) -> Result<String, Failure> {
-        let installed = read(&self.files().config)?;
+        let installed = self.installed(self.open(keys)?.as_ref())?;
+        self.ssh_config_after(&installed.config, cluster, keys, files_in)
+    }
+
+    /// Generates the ssh_config that replaces the text `installed`.
+    fn ssh_config_after(
+        &self,
+        installed: &str,
+        cluster: &Cluster,
+        keys: &ClusterKeys,
+        files_in: Option<&str>,
+    ) -> Result<String, Failure> {
         let recorded = installed.lines().find_map(|line| line.strip_prefix(FILES_IN));
         let mut targets = cluster.ssh_targets();
         let Some(folder) = files_in.or(recorded) else {
@@ -165,11 +216,16 @@ impl CredentialsFolder {
     ) -> Result<(), Failure> {
         let certificate = keys.deliverable_certificate(&self.name)?;
         let subject = PublicKey::from(certificate.public_key().clone());
-        self.check(keys, Some(&subject))?;
+        if self.open(keys)?.is_none() {
+            make_directory(&self.path)?;
+        }
+        let folder = self.open(keys)?.ok_or_else(|| refusal(&self.path, "was removed"))?;
+        let installed = self.installed(Some(&folder))?;
+        self.check_installed(keys, Some(&subject), &installed)?;
         let files = self.files();
         let mut wanted = vec![(files.known_hosts, keys.known_hosts()?, PUBLIC)];
-        let before = Some(read(&files.config)?).filter(|text| !text.is_empty());
-        let generated = self.ssh_config(cluster, keys, files_in)?;
+        let generated = self.ssh_config_after(&installed.config, cluster, keys, files_in)?;
+        let before = Some(installed.config).filter(|text| !text.is_empty());
         let (config, is_edited) = own_lines::updated(before.as_deref(), &generated);
         if let Some(before) = before
             && is_edited
@@ -179,51 +235,64 @@ impl CredentialsFolder {
         }
         wanted.push((files.config, config, PUBLIC));
         // Leave a matching key as it is, because its owner may have added a passphrase.
-        let installed = read(&files.key)?;
-        let key = PrivateKey::from_openssh(installed.trim());
+        let key = PrivateKey::from_openssh(installed.key.trim());
         if key.is_ok_and(|key| key.public_key().key_data() == subject.key_data()) {
-            wanted.push((files.key, installed, PRIVATE));
+            wanted.push((files.key, installed.key, PRIVATE));
         } else if let Some(text) = keys.private_key_text(&self.name, &subject)? {
             wanted.push((files.key, text, PRIVATE));
         }
         wanted.push((files.certificate, certify::certificate_line(&certificate), PUBLIC));
-        self.replace(wanted)
+        replace(&folder, &wanted)
     }
+}
 
-    /// Replaces the files that differ, in order. Each entry is a path, its text and its mode.
-    fn replace(&self, wanted: Vec<(PathBuf, String, u32)>) -> Result<(), Failure> {
-        make_directory(&self.path)?;
-        let mut staged = Vec::new();
-        for (path, text, mode) in wanted {
-            let is_exposed =
-                mode == PRIVATE && fs::metadata(&path).is_ok_and(|found| found.mode() & 0o077 != 0);
-            if read(&path)? != text || is_exposed {
-                let file =
-                    self.stage(&path, &text, mode).map_err(KeysError::file("write", &path))?;
-                staged.push((file, path));
-            }
+/// Replaces the files that differ, in order. Each entry is a path, its text and its mode.
+fn replace(folder: &Confined, wanted: &[(PathBuf, String, u32)]) -> Result<(), Failure> {
+    let mut staged = Vec::new();
+    for (path, text, mode) in wanted {
+        let (old_text, old_mode) = read(folder, path)?;
+        let is_exposed = *mode == PRIVATE && old_mode & 0o077 != 0;
+        if old_text != *text || is_exposed {
+            let file =
+                Staged::write(folder, text, *mode).map_err(KeysError::file("write", path))?;
+            staged.push((file, path));
         }
-        for (file, path) in staged {
-            file.persist(&path).map_err(|it| KeysError::file("write", &path)(it.error))?;
-        }
-        let synced = File::open(&self.path).and_then(|folder| folder.sync_all());
-        Ok(synced.map_err(KeysError::file("write", &self.path))?)
     }
+    for (file, path) in staged {
+        let renamed = no_follow::split(path).and_then(|(_, name)| folder.rename(&file.name, name));
+        renamed.map_err(KeysError::file("write", path))?;
+    }
+    Ok(())
+}
 
-    /// Writes the temporary file that will replace `path`.
-    fn stage(&self, path: &Path, text: &str, mode: u32) -> io::Result<NamedTempFile> {
-        let mut file = NamedTempFile::new_in(&self.path)?;
-        if mode == PRIVATE && file.as_file().metadata()?.mode() & 0o077 != 0 {
+/// A temporary file, which is deleted unless it has been renamed.
+struct Staged<'a> {
+    folder: &'a Confined,
+    name: String,
+}
+
+impl<'a> Staged<'a> {
+    fn write(folder: &'a Confined, text: &str, mode: u32) -> io::Result<Staged<'a>> {
+        let name = format!(".new.{:016x}", rand::random::<u64>());
+        let mut file = folder.create(&name, PRIVATE)?;
+        let staged = Staged { folder, name };
+        if mode == PRIVATE && file.metadata()?.mode() & 0o077 != 0 {
             return Err(io::Error::other("this file system lets other users read it"));
         }
-        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        file.set_permissions(Permissions::from_mode(mode))?;
         // An application must still be able to read its key after root has replaced it.
         if rustix::process::geteuid().is_root() {
-            let like = fs::symlink_metadata(path).or_else(|_| fs::metadata(&self.path))?;
-            fchown(file.as_file(), Some(like.uid()), Some(like.gid()))?;
+            let owner = fs::metadata(folder.held_path())?;
+            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
         }
         file.write_all(text.as_bytes())?;
-        file.as_file().sync_data()?;
-        Ok(file)
+        file.sync_data()?;
+        Ok(staged)
+    }
+}
+
+impl Drop for Staged<'_> {
+    fn drop(&mut self) {
+        let _left_behind = self.folder.remove(&self.name);
     }
 }

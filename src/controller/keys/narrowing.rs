@@ -13,6 +13,7 @@ use crate::transport::pki::certify::{Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::identity::is_person_name;
 use crate::transport::pki::revoked_names::RevokedName;
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use crate::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
 /// The reason that is recorded for the revocation.
@@ -70,12 +71,48 @@ impl ClusterKeys {
         Ok((is_missing && is_narrowing).then(|| line.clone()))
     }
 
-    /// Returns the key to certify when the certificate `wider` of `name` is narrowed. `None` stands
-    /// for the key in this directory, which is generated if necessary.
-    pub(crate) fn key_to_keep(&self, name: &str, wider: &Certificate) -> Option<PublicKey> {
+    /// Returns the certificates of `name` among `on_hosts` that are genuine and not revoked.
+    fn genuine<'a>(&self, name: &str, on_hosts: &'a [Certificate]) -> Vec<&'a Certificate> {
+        let is_genuine = |it: &&Certificate| {
+            self.grant_of(it).is_some_and(|grant| grant.name == name)
+                && self.is_trusted(CaRole::Operator, it)
+        };
+        on_hosts.iter().filter(is_genuine).collect()
+    }
+
+    /// Returns the key to certify when the certificate `wider` of `name` is narrowed, which is the
+    /// key of the name's newest certificate. `None` stands for the key in this directory, which is
+    /// generated if necessary.
+    ///
+    /// A compromised host can present an old certificate whose key has leaked. So a key that only
+    /// the hosts know is refused if their records disagree or have expired.
+    pub(crate) fn key_to_keep(
+        &self,
+        name: &str,
+        wider: &Certificate,
+        on_hosts: &[Certificate],
+        now: SystemTime,
+    ) -> Result<Option<PublicKey>, Failure> {
         let last = self.last_certificate(name).filter(|it| !self.revokes_holder(it));
-        let key = PublicKey::from(last.as_ref().unwrap_or(wider).public_key().clone());
-        (!self.revokes(&key) && !self.has_private_key(name, &key)).then_some(key)
+        let records = self.genuine(name, on_hosts);
+        // The local certificate comes last, so that it wins a tie.
+        let candidates = records.iter().copied().chain(&last);
+        let newest = candidates.max_by_key(|it| it.valid_after()).unwrap_or(wider);
+        let key = PublicKey::from(newest.public_key().clone());
+        if self.revokes(&key) || self.has_private_key(name, &key) {
+            return Ok(None);
+        }
+        let has_same_key = |it: &Certificate| it.public_key() == newest.public_key();
+        let is_local = records.is_empty() || last.as_ref().is_some_and(has_same_key);
+        let is_agreed = records.iter().copied().all(has_same_key);
+        if is_local || (is_agreed && has_left(newest, now, Duration::ZERO)) {
+            return Ok(Some(key));
+        }
+        let message = format!(
+            "cannot tell which key {name} uses, because the hosts' records of its certificate \
+             disagree or have expired"
+        );
+        Err(Failure::usage(message, "ask for the public key, and pass it with --public-key"))
     }
 
     /// Returns the certificate among `on_hosts` with which another copy of the directory has
@@ -88,20 +125,14 @@ impl ClusterKeys {
     ) -> Option<&'a Certificate> {
         let last = self.last_certificate(name)?;
         let ours = self.grant_of(&last)?;
-        let succeeds = |it: &&Certificate| {
-            let Some(theirs) = self.grant_of(it).filter(|grant| grant.name == name) else {
-                return false;
-            };
-            // A compromised host can present any old certificate. The dates keep it from bringing
-            // back permissions that were once removed without a revocation.
-            let is_widened = !ours.covers(&theirs)
-                && it.valid_after() >= last.valid_after()
-                && has_left(it, now, Duration::ZERO);
-            (self.revokes_holder(&last) || is_widened)
-                && it.public_key() == last.public_key()
-                && self.is_trusted(CaRole::Operator, it)
-        };
-        on_hosts.iter().filter(succeeds).max_by_key(|it| it.valid_after())
+        // A compromised host can present any old certificate, so only the newest record counts. The
+        // dates keep it from bringing back permissions that were once removed without a revocation.
+        let newest = self.genuine(name, on_hosts).into_iter().max_by_key(|it| it.valid_after())?;
+        let is_widened = !ours.covers(&self.grant_of(newest)?)
+            && newest.valid_after() >= last.valid_after()
+            && has_left(newest, now, Duration::ZERO);
+        let is_changed = self.revokes_holder(&last) || is_widened;
+        (is_changed && newest.public_key() == last.public_key()).then_some(newest)
     }
 }
 

@@ -31,8 +31,8 @@ fn narrowing_revokes_the_certificates_of_every_copy_and_keeps_the_key() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     copy_keys_directory(&cluster, &cluster.path("unaware"));
-    // A certificate for a minute is always due for renewal, because it is backdated.
-    ctl(&cluster, "keys", "keys issue bob --role admin --valid 60s --write-to @bob").expect(0);
+    // Such a short certificate is always due for renewal, because it is backdated.
+    ctl(&cluster, "keys", "keys issue bob --role admin --valid 140s --write-to @bob").expect(0);
     let key = read(&cluster, "bob/bob");
     copy_keys_directory(&cluster, &cluster.path("job"));
     fs::remove_file(cluster.path("job/root")).unwrap();

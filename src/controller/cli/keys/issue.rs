@@ -20,6 +20,7 @@ use crate::keys::issued::{RevocationCause, new_request};
 use crate::keys::narrowing::REASON;
 use crate::keys::people::{IssuedPerson, new_key_note};
 use crate::keys::{ClusterKeys, Issuer};
+use crate::transport::pki::bundle::fingerprint;
 use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::Failure;
@@ -122,13 +123,14 @@ pub(super) fn issue(
     let (mut issuer, report) = manager.issuer()?;
     let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
     let wider = issuer.keys().narrowed_by(&grant, &records.certificates, SystemTime::now())?;
-    let subject = given_key.or_else(|| issuer.keys().key_to_keep(name, wider.as_ref()?));
+    let subject =
+        subject_of(issuer.keys(), name, given_key, wider.as_ref(), &records.certificates)?;
     let folder = wanted.folder(cluster, issuer.keys(), subject.as_ref())?;
     let request = new_request();
     let undelivered = issuer.keys().undelivered_narrowing(name, &records.bundles)?;
     let mut exclusive = None;
     if let Some(wider) = &wider {
-        confirm_narrowing(&issuer, name, wider, given.yes)?;
+        confirm_narrowing(&issuer, name, wider, subject.as_ref(), given.yes)?;
         exclusive = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
         issuer.merge()?;
     } else if let Some(revocation) = undelivered {
@@ -176,19 +178,35 @@ pub(super) fn issue(
     Ok(output.reply(cluster, wanted))
 }
 
+/// Returns the key to certify, unless that is the one in the keys directory.
+fn subject_of(
+    keys: &ClusterKeys,
+    name: &str,
+    given_key: Option<PublicKey>,
+    wider: Option<&Certificate>,
+    on_hosts: &[Certificate],
+) -> Result<Option<PublicKey>, Failure> {
+    match (given_key, wider) {
+        (None, Some(wider)) => keys.key_to_keep(name, wider, on_hosts, SystemTime::now()),
+        (given_key, _) => Ok(given_key),
+    }
+}
+
 /// Checks that the certificate `wider` and the other earlier ones can be revoked, and asks.
 fn confirm_narrowing(
     issuer: &Issuer,
     name: &str,
     wider: &Certificate,
+    subject: Option<&PublicKey>,
     is_confirmed: bool,
 ) -> Result<(), Failure> {
     issuer.prepare_to_narrow(name)?;
     if !is_confirmed {
         let before = issuer.keys().grant_of(wider).map(|it| it.rights).unwrap_or_default();
+        let key = subject.map_or_else(|| "in this keys directory".to_owned(), fingerprint);
         let question = format!(
             "the new certificate allows less than {} (permissions: {before}), so every earlier \
-             certificate of {name} will be revoked\n",
+             certificate of {name} will be revoked\nthe new certificate is for the key {key}\n",
             wider.key_id()
         );
         output::stderr(harmless(&question).as_bytes());

@@ -12,6 +12,7 @@ use crate::paxos::ballot::ClusterId;
 use crate::transport::pki::bundle::{CaRole, fingerprint};
 use crate::transport::pki::certify::load_key_file;
 use crate::transport::pki::revocations::merged_revocations;
+use crate::transport::pki::revoked_names::RevokedName;
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use crate::wire::error::{Code, Failure};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
@@ -75,6 +76,21 @@ pub(crate) fn bundles_in_folder(cluster: ClusterId, folder: &Path) -> Vec<Bundle
     all.filter(|keys| keys.cluster_id() == cluster).map(|keys| keys.bundle).collect()
 }
 
+/// Returns a new revocation for each name whose last line in `merged` is followed by another line
+/// in one of the `old` bundles. Nodes enforce only a name's last line, so a forged bundle could
+/// otherwise undo a revocation by moving an earlier line to the end.
+fn disputed_names(old: &[Bundle], merged: &[Revocation]) -> Vec<Revocation> {
+    let mut superseded = BTreeSet::new();
+    for bundle in old {
+        let mut seen = BTreeSet::new();
+        superseded.extend(bundle.revoked_names().filter(|line| !seen.insert(&line.name)));
+    }
+    let mut seen = BTreeSet::new();
+    let newest_first = merged.iter().rev().filter_map(Revocation::as_name);
+    let disputed = newest_first.filter(|line| seen.insert(&line.name) && superseded.contains(line));
+    disputed.map(|line| Revocation::Name(RevokedName::new(&line.name, 1))).collect()
+}
+
 /// The revocations that a restored cluster takes over.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Inheritance {
@@ -110,6 +126,7 @@ impl Inheritance {
         if reuses_ca {
             certificates = merged_revocations(&Vec::from_iter(old));
             certificates.retain(|line| !matches!(line, Revocation::Fingerprint(_)));
+            certificates.extend(disputed_names(old, &certificates));
         }
         Ok(Inheritance { keys, certificates })
     }

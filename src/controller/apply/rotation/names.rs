@@ -7,6 +7,7 @@
 use super::commands::{KeyManager, Signing};
 use crate::desired::NodeSpec;
 use crate::facts::access::AccessLists;
+use crate::facts::cluster::StepCallback;
 use crate::facts::sidecar_files::certificate_in;
 use crate::facts::sidecars::Sidecar;
 use crate::facts::trust::Identity;
@@ -111,11 +112,12 @@ impl<'a> KeyManager<'a> {
         &self,
         keys: &ClusterKeys,
         target: &Target,
+        on_step: StepCallback<'_>,
     ) -> Result<(Target, BTreeSet<String>), Failure> {
         let (Target::Name(name) | Target::Person(name)) = target else {
             return Ok((target.clone(), BTreeSet::new()));
         };
-        let mut prints = self.plain_keys_of(keys, name);
+        let mut prints = self.plain_keys_of(keys, name, on_step)?;
         if name.starts_with(SIDECAR_PREFIX) {
             prints.extend(self.sidecar_keys_of(keys, name)?);
         }
@@ -129,8 +131,13 @@ impl<'a> KeyManager<'a> {
     }
 
     /// Returns the plain keys that the inventory, or most hosts, list under `name`. One host alone
-    /// could list any key, to get that key revoked.
-    fn plain_keys_of(&self, keys: &ClusterKeys, name: &str) -> BTreeSet<String> {
+    /// could list any key, to get that key revoked, so the other keys only cause a warning.
+    fn plain_keys_of(
+        &self,
+        keys: &ClusterKeys,
+        name: &str,
+        on_step: StepCallback<'_>,
+    ) -> Result<BTreeSet<String>, Failure> {
         let print_of = |it: &ListedKey| (it.name == name).then(|| fingerprint(&it.key));
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for (_, found) in self.installed(keys, Vec::new()) {
@@ -140,8 +147,21 @@ impl<'a> KeyManager<'a> {
                 *counts.entry(print).or_default() += 1;
             }
         }
-        counts.retain(|_, count| 2 * *count > self.cluster.topology.nodes.len());
-        counts.into_keys().chain(self.cluster.plain_keys.iter().filter_map(print_of)).collect()
+        let mut prints: BTreeSet<String> =
+            self.cluster.plain_keys.iter().filter_map(print_of).collect();
+        for (print, count) in counts {
+            if 2 * count > self.cluster.topology.nodes.len() {
+                prints.insert(print);
+            } else if !prints.contains(&print) && keys.trust_bundle().revokes_key(&print).is_none()
+            {
+                on_step(&ctl_hint!(
+                    "warning: a plain key of {name} stays valid, because only {count} of the hosts \
+                     reported it. If the key belongs to {name}, run: {}",
+                    "keys revoke {print}"
+                ))?;
+            }
+        }
+        Ok(prints)
     }
 
     /// Returns the keys that were certified for the sidecar `name`, here or according to its host.
@@ -161,6 +181,8 @@ impl<'a> KeyManager<'a> {
         }
         // A compromised host may have presented someone else's public key as its own.
         prints.retain(|print| others.iter().all(|other| other.key != *print));
+        let plain_keys = &self.cluster.plain_keys;
+        prints.retain(|print| plain_keys.iter().all(|it| fingerprint(&it.key) != *print));
         Ok(prints)
     }
 }

@@ -86,7 +86,7 @@ impl KeyManager<'_> {
         // and `take_over` would take the locks from another `paxos-ctl`, and then fail anyway.
         let cause = cause.into();
         let earlier = issuer.keys().signed_for(cause)?;
-        let (target, prints) = self.with_keys_of_name(issuer.keys(), target)?;
+        let (target, prints) = self.with_keys_of_name(issuer.keys(), target, on_step)?;
         let target = &target;
         let is_person = issuer.keys().person_in(target)?.is_some();
         match issuer.keys().would_change_bundle(target, earliest) {

@@ -155,6 +155,16 @@ impl Sidecar {
         Ok(())
     }
 
+    /// Adds to `failure` that it has kept the sidecar's permissions from being reduced.
+    pub(crate) fn not_narrowed(&self, failure: Failure) -> Failure {
+        let message = format!(
+            "{}; the certificates of {} that allow more than the inventory are still valid",
+            failure.message,
+            self.key_name()
+        );
+        failure.with_message(message)
+    }
+
     /// Returns the permissions of the certificate in `files`, if there is one.
     pub(crate) fn rights_in(&self, files: &Files) -> Option<Rights> {
         Some(PersonGrant::of(&certificate_in(files)?, &self.paths.cluster)?.rights)

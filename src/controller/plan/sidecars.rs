@@ -28,7 +28,13 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     all.clone().filter(|(_, spec)| spec.is_none()).for_each(|(one, _)| remove(one, plan));
     plan.notes.extend(facts.unknown_sidecars.iter().cloned());
     for (one, spec) in all {
-        if let Some(Err(failure)) = spec.map(|spec| deploy(one, spec, facts, plan)) {
+        let first_step = plan.steps.len();
+        if let Some(Err(mut failure)) = spec.map(|spec| deploy(one, spec, facts, plan)) {
+            let mut added = plan.steps.iter().skip(first_step).filter_map(Step::of_sidecar);
+            let revokes = added.any(|(_, action)| *action == SidecarAction::RevokeOld);
+            if one.is_narrowed && !one.has_lost_access && !revokes {
+                failure = one.sidecar.not_narrowed(failure);
+            }
             plan.blockers.push(Blocker::Skipped(None, failure));
         }
         if spec.is_some() {

@@ -39,17 +39,14 @@ impl Deployer<'_> {
     ) -> Result<(), Failure> {
         let (mut failed_restart, mut pause) = (None, Duration::ZERO);
         let all_steps = steps;
-        // Steps that may withdraw access are urgent. They run even if a node or another sidecar has
-        // failed.
-        let is_urgent =
-            |step: &Step| matches!(step.of_sidecar(), Some((_, Remove | Revoke | SetUsers(_))));
         // Each chunk holds consecutive steps of one sidecar that are all urgent or all not urgent.
         for steps in
             steps.chunk_by(|one, next| one.nodes == next.nodes && is_urgent(one) == is_urgent(next))
         {
             if !self.failed.is_empty() && !is_urgent(&steps[0]) {
                 let message = format!("skipped because a node failed: {}", steps[0]);
-                self.faults.push(Failure::new(Code::Internal, message, "then deploy again"));
+                let failure = Failure::new(Code::Internal, message, "then deploy again");
+                self.faults.push(skipping(steps, failure));
                 continue;
             }
             let Some((sidecar, _)) = steps[0].of_sidecar() else { continue };
@@ -60,7 +57,7 @@ impl Deployer<'_> {
                 if let Some(failed) = failed_restart {
                     let message = format!("sidecar {name}: not restarted, because {failed} failed");
                     let hint = ctl_hint!("to restart it anyway: {}", "deploy --limit {name}");
-                    self.faults.push(Failure::new(Code::Internal, message, hint));
+                    self.faults.push(skipping(steps, Failure::new(Code::Internal, message, hint)));
                     continue;
                 }
                 // A sidecar with a TLS certificate serves remote clients. `pause` is zero before
@@ -79,6 +76,9 @@ impl Deployer<'_> {
                 match checked.and_then(|()| self.run_sidecar_step(&mut sidecar, action, on_step)) {
                     Ok(()) => continue,
                     Err(failure) if failure.code == Code::Interrupted => return Err(failure),
+                    Err(failure) if matches!(action, SendProgram(_) | Certify(_)) => {
+                        self.faults.push(skipping(steps, failure));
+                    }
                     Err(failure) => self.faults.push(failure),
                 }
                 match action {
@@ -86,7 +86,8 @@ impl Deployer<'_> {
                     // Continue, so that the sidecar's certificates are revoked even if the removal
                     // failed.
                     Remove => {}
-                    Install { .. } => only_revokes = true,
+                    // A revocation that has been signed must still be delivered.
+                    Install { .. } | Start { .. } => only_revokes = true,
                     _ => break,
                 }
             }
@@ -187,6 +188,21 @@ impl Deployer<'_> {
                 Ok(())
             }
         }
+    }
+}
+
+/// Steps that may withdraw access are urgent. They run even if a node or another sidecar has
+/// failed.
+fn is_urgent(step: &Step) -> bool {
+    matches!(step.of_sidecar(), Some((_, Remove | Revoke | SetUsers(_))))
+}
+
+/// Returns `failure`, which ends a sidecar's `steps` early. If they would have revoked its old
+/// certificates, the result says that those are still valid.
+fn skipping(steps: &[Step], failure: Failure) -> Failure {
+    match steps.iter().filter_map(Step::of_sidecar).find(|(_, action)| **action == RevokeOld) {
+        Some((sidecar, _)) => sidecar.not_narrowed(failure),
+        None => failure,
     }
 }
 

@@ -9,8 +9,9 @@ use crate::apply::rotation::commands::KeyManager;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::keys::files::{list, write_text};
 use crate::keys::issued::Target;
-use crate::keys::{DAY, KeysError, OPERATOR};
+use crate::keys::{ClusterKeys, DAY, KeysError, OPERATOR};
 use crate::plan::access::Change;
+use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::certify::PersonGrant;
 use crate::transport::pki::rights::Rights;
 use crate::wire::error::Failure;
@@ -55,6 +56,25 @@ pub(crate) fn removed(cluster: &Cluster, listed: &[Application]) -> Result<Vec<S
     Ok(names.filter(is_removed).map(str::to_owned).collect())
 }
 
+/// Returns whether `keys revoke` has revoked `name`. A narrowing by another copy of the keys
+/// directory also revokes the last certificate, but leaves the key valid.
+fn is_fully_revoked(cluster: &Cluster, keys: &ClusterKeys, name: &str) -> bool {
+    let is_key_done = keys.generated_key(name).is_none_or(|key| {
+        // Revoking a name spares a key that the inventory lists under another name.
+        let is_shared = cluster.plain_keys.iter().any(|it| it.key.key_data() == key.key_data());
+        is_shared || keys.revokes(&key)
+    });
+    is_key_done && keys.last_certificate(name).is_some_and(|it| keys.revokes_holder(&it))
+}
+
+/// Returns whether the name's last certificate is not revoked, and allows more than `grant`.
+fn exceeds(keys: &ClusterKeys, grant: &PersonGrant) -> bool {
+    keys.last_certificate(&grant.name).is_some_and(|last| {
+        keys.is_trusted(CaRole::Operator, &last)
+            && keys.grant_of(&last).is_some_and(|it| !grant.covers(&it))
+    })
+}
+
 /// Revokes a removed application. Its key is revoked too, because it remains in the Secret.
 pub(crate) fn revoke(
     cluster: &Cluster,
@@ -66,8 +86,7 @@ pub(crate) fn revoke(
     let (mut issuer, _) = manager.issuer()?;
     manager.catch_up_with_names(&issuer, &[name])?;
     // An operator who keeps the root key offline has to revoke the name by hand.
-    let last = issuer.keys().last_certificate(name);
-    if !last.is_some_and(|it| issuer.keys().revokes_holder(&it)) {
+    if !is_fully_revoked(cluster, issuer.keys(), name) {
         issuer.prepare_to_narrow(name).map_err(|failure| {
             failure.with_hint(ctl_hint!("with the root key, run: {}", "keys revoke {name}"))
         })?;
@@ -119,21 +138,28 @@ impl Application {
     /// caller must then run a renewal, which delivers the certificate and the revocation.
     ///
     /// An unchanged certificate is not replaced even if it has been revoked. Otherwise an
-    /// unattended run would undo an operator's revocation.
+    /// unattended run would undo an operator's revocation. But a valid certificate that allows more
+    /// than the chart's values, such as one from `keys issue`, is narrowed.
     pub(crate) fn ensure(&self, cluster: &Cluster, confirm: Confirm<'_>) -> Result<(), Failure> {
         let name = &self.secret.application;
-        if self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)? {
-            return Ok(());
-        }
         let grant = PersonGrant {
             name: name.clone(),
             rights: self.permissions.clone(),
             source_addresses: None,
             force_command: None,
         };
+        let is_applied =
+            self.change(cluster).is_none() && cluster.existing_keys()?.has_person(name)?;
+        if is_applied && !exceeds(&cluster.existing_keys()?, &grant) {
+            return Ok(());
+        }
         let manager = KeyManager::of(cluster);
         let (mut issuer, _) = manager.issuer()?;
         let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
+        // The hosts may know that the certificate has been revoked or narrowed since.
+        if is_applied && !exceeds(issuer.keys(), &grant) {
+            return Ok(());
+        }
         let now = SystemTime::now();
         if issuer.keys().narrowed_by(&grant, &records.certificates, now)?.is_some() {
             issuer.prepare_to_narrow(name).map_err(|failure| {
@@ -159,7 +185,6 @@ impl Application {
 mod tests {
     use super::*;
     use crate::apply::rotation::test_cluster::{TestCluster, file, silent};
-    use crate::transport::pki::bundle::CaRole;
     use crate::transport::pki::certify::Certificate;
     use crate::transport::pki::identity;
     use crate::transport::pki::trust_bundle::Bundle;

@@ -85,11 +85,18 @@ impl PersonGrant {
     }
 
     /// Returns whether this grant is certain to allow everything that `other` allows. The check is
-    /// conservative: two different lists of source addresses give false, even if this grant's list
-    /// is a superset of the other.
+    /// conservative: a source address counts only if this grant lists it too, and not if it merely
+    /// lies within a listed network.
     pub fn covers(&self, other: &PersonGrant) -> bool {
+        let covers_addresses = match (&self.source_addresses, &other.source_addresses) {
+            (None, _) => true,
+            (Some(_), None) => false,
+            (Some(own), Some(other)) => {
+                other.split(',').all(|it| own.split(',').any(|own| own == it))
+            }
+        };
         self.rights.covers(&other.rights)
-            && (self.source_addresses.is_none() || self.source_addresses == other.source_addresses)
+            && covers_addresses
             && (self.force_command.is_none() || self.force_command == other.force_command)
     }
 }

@@ -9,7 +9,7 @@ use super::{ClusterKeys, Issuer, KeysError};
 use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::TrustError;
-use crate::transport::pki::revocations::merged_revocations;
+use crate::transport::pki::revoked_names::RevokedName;
 use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -55,12 +55,21 @@ impl TrustRepair {
         let staying = self.bundle.ca_keys.iter().filter(|ca| ca.stage == CaStage::Current);
         let staying: Vec<_> =
             staying.map(|ca| Revocation::Fingerprint(fingerprint(&ca.key))).collect();
-        let mut all =
-            merged_revocations(&Vec::from_iter([&self.bundle].into_iter().chain(retired)));
-        all.retain(|line| !staying.contains(line));
-        let known: HashSet<&Revocation> = self.bundle.revocations.iter().collect();
-        self.taken_over = all.iter().filter(|line| !known.contains(line)).cloned().collect();
-        self.bundle.revocations = all;
+        let mut seen: HashSet<Revocation> = self.bundle.revocations.iter().cloned().collect();
+        seen.extend(staying);
+        let mut names = BTreeSet::new();
+        for bundle in retired {
+            for line in bundle.revocations.iter().filter(|line| seen.insert((*line).clone())) {
+                names.extend(line.as_name().map(|it| &it.name));
+                self.bundle.revocations.push(line.clone());
+                self.taken_over.push(line.clone());
+            }
+        }
+        // Nodes enforce only the last line of a name, so a retired key must not choose that line.
+        for name in names {
+            let fresh = RevokedName::new(name, self.bundle.epoch);
+            self.bundle.revocations.push(Revocation::Name(fresh));
+        }
     }
 }
 

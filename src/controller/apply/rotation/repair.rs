@@ -199,6 +199,7 @@ mod tests {
     use crate::keys::tests::{issue, issuer, key_line};
     use crate::transport::pki::bundle::{Ca, CaStage, fingerprint};
     use crate::transport::pki::certify::{self, Certificate, PrivateKey};
+    use crate::transport::pki::revoked_names::RevokedName;
     use crate::transport::pki::trust_bundle::Revocation;
     use std::fs;
     use std::time::SystemTime;
@@ -342,6 +343,24 @@ mod tests {
             let saved = fixture.at("n3", |host| host.files[names::BUNDLE].clone());
             assert_eq!(saved, fixture.keys().bundle_file().text.into_bytes());
         }
+    }
+
+    #[test]
+    fn a_retired_root_key_does_not_choose_the_last_line_of_a_name() {
+        let fixture = stopped_cluster();
+        let key = certify::load_private_key(&fixture.folder.path().join("root")).unwrap();
+        let ca_keys = installed(&fixture).ca_keys;
+        fixture.manager().rotate(CaRole::Root, Goal::Done, &mut silent).unwrap();
+        let mut forged = Bundle { ca_keys, ..installed(&fixture) };
+        let earlier = forged.revoked_names().find(|it| it.name == "bob").unwrap().clone();
+        forged.revocations.extend([RevokedName::new("bob", 1), earlier].map(Revocation::Name));
+        let text = forged.sign(&key).unwrap().into_bytes();
+        fixture.at("n3", |host| host.files.insert(names::BUNDLE.to_owned(), text));
+        assert_eq!(repair(&fixture).unwrap().trust.taken_over.len(), 1);
+        let after = installed(&fixture);
+        assert_eq!(after.lacks_revocation_of(&forged), None);
+        let stamps = forged.revocation_stamps("bob");
+        assert!(after.revokes_name("bob", stamps.as_deref()).is_some());
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use super::ca_stages::restage;
 use super::merge::merge;
-use super::{ClusterKeys, Issuer, KeysError};
+use super::{Issuer, KeysError};
 use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
 use crate::transport::pki::certify::PublicKey;
 use crate::transport::pki::identity::TrustError;
@@ -24,13 +24,24 @@ pub(crate) struct TrustRepair {
     /// The CAs that the repair revokes, by fingerprint.
     pub(crate) dropped: BTreeMap<String, CaRole>,
     /// The revocations that only a retired root key has signed.
-    pub(crate) taken_over: Vec<Revocation>,
+    pub(crate) taken_over: Vec<(Revocation, Source)>,
+}
+
+/// Where a bundle of a retired root key comes from.
+#[derive(Clone)]
+pub(crate) struct Source {
+    pub(crate) node: String,
+    /// The fingerprint of the key that has signed the bundle.
+    pub(crate) signer: String,
 }
 
 /// Who has signed a bundle that does not verify.
 pub(crate) enum Signer {
-    /// A root key that is revoked. It may have been stolen since.
-    Retired(Bundle),
+    /// A revoked root key, given by its fingerprint. It may have been stolen since.
+    Retired {
+        signer: String,
+        bundle: Bundle,
+    },
     /// A root key that replaces the local one, according to the bundle. `is_proven` is set if a
     /// verified bundle lists that key.
     Successor {
@@ -51,18 +62,18 @@ impl TrustRepair {
 
     /// Adds the revocations of bundles that retired root keys have signed, except for those of the
     /// root key and the CAs that stay.
-    pub(crate) fn take_over(&mut self, retired: &[Bundle]) {
+    pub(crate) fn take_over(&mut self, retired: &[(Bundle, Source)]) {
         let staying = self.bundle.ca_keys.iter().filter(|ca| ca.stage == CaStage::Current);
         let staying: Vec<_> =
             staying.map(|ca| Revocation::Fingerprint(fingerprint(&ca.key))).collect();
         let mut seen: HashSet<Revocation> = self.bundle.revocations.iter().cloned().collect();
         seen.extend(staying);
         let mut names = BTreeSet::new();
-        for bundle in retired {
+        for (bundle, source) in retired {
             for line in bundle.revocations.iter().filter(|line| seen.insert((*line).clone())) {
                 names.extend(line.as_name().map(|it| &it.name));
                 self.bundle.revocations.push(line.clone());
-                self.taken_over.push(line.clone());
+                self.taken_over.push((line.clone(), source.clone()));
             }
         }
         // Nodes enforce only the last line of a name, so a retired key must not choose that line.
@@ -73,7 +84,7 @@ impl TrustRepair {
     }
 }
 
-impl ClusterKeys {
+impl Issuer {
     /// Classifies a bundle that is not among the `verified` ones. `root` signs the repair.
     pub(crate) fn signer_of(
         &self,
@@ -82,30 +93,43 @@ impl ClusterKeys {
         root: &PublicKey,
     ) -> Result<Signer, KeysError> {
         let claimed = Bundle::verify_self_signed(signed);
-        let Some(claimed) = claimed.filter(|it| it.cluster_id == self.cluster_id()) else {
+        let Some(claimed) = claimed.filter(|it| it.cluster_id == self.keys.cluster_id()) else {
             return Ok(Signer::Unknown);
         };
         let signers = claimed.ca_keys(CaRole::Root).filter(|it| Bundle::verify(signed, it).is_ok());
         let signers: BTreeSet<String> = signers.map(fingerprint).collect();
-        let known = [&[&self.bundle], verified].concat();
-        // A bundle does not say what a revoked key was for. Exclude the keys of nodes and users.
-        let issued = self.issued()?;
-        let is_retired = |print: &String| {
-            known.iter().any(|it| it.revokes_key(print).is_some())
-                && issued.iter().all(|it| it.key != *print)
-        };
-        Ok(if signers.iter().any(is_retired) {
-            Signer::Retired(claimed)
-        } else if claimed.revokes_key(&fingerprint(root)).is_some() {
+        let known = [&[&self.keys.bundle], verified].concat();
+        for signer in &signers {
+            if self.may_be_retired_root(signer, &known)? {
+                return Ok(Signer::Retired { signer: signer.clone(), bundle: claimed });
+            }
+        }
+        Ok(if claimed.revokes_key(&fingerprint(root)).is_some() {
             let mut listed = known.iter().flat_map(|it| it.ca_keys(CaRole::Root));
             Signer::Successor { is_proven: listed.any(|it| signers.contains(&fingerprint(it))) }
         } else {
             Signer::Unknown
         })
     }
-}
 
-impl Issuer {
+    /// Returns whether the key is revoked, and is not known to be anything but a root key. A bundle
+    /// does not say what a revoked key was for.
+    fn may_be_retired_root(&self, print: &str, known: &[&Bundle]) -> Result<bool, KeysError> {
+        let Some(revocation) = known.iter().find_map(|it| it.revokes_key(print)) else {
+            return Ok(false);
+        };
+        let mut cas = known.iter().flat_map(|it| &it.ca_keys);
+        if let Some(ca) = cas.find(|ca| fingerprint(&ca.key) == print) {
+            return Ok(ca.role == CaRole::Root);
+        }
+        let is_other_key = self.keys.issued()?.iter().any(|it| it.key == print)
+            || self.keys.past_signers()?.contains(print)
+            || self.plain_keys.iter().any(|it| fingerprint(&it.key) == print)
+            // Only `keys revoke` and the like record a reason, and they refuse a root key.
+            || self.keys.reason_of(revocation)?.is_some();
+        Ok(!is_other_key)
+    }
+
     /// Plans the repair, and writes nothing. `verified` has the hosts' verified bundles. Fails if
     /// no unrevoked root key is available.
     pub(crate) fn plan_repair(&self, verified: &[&Bundle]) -> Result<TrustRepair, KeysError> {

@@ -15,7 +15,7 @@ use crate::facts::trust::{Hosts, Stuck, must_be_one_cluster, offered_bundles};
 use crate::host::wait::poll_until;
 use crate::host::{NodePaths, names};
 use crate::keys::newer::text_in;
-use crate::keys::repair::{Signer, TrustRepair};
+use crate::keys::repair::{Signer, Source, TrustRepair};
 use crate::keys::{ClusterKeys, Issuer};
 use crate::plan::step::{CaAction, Step};
 use crate::transport::pki::bundle::CaRole;
@@ -47,8 +47,10 @@ impl Repair {
             lines.push(format!("make a new {role} CA, because no trusted one has its key here"));
         }
         lines.extend(dropped.iter().map(|(print, role)| format!("revoke the {role} CA {print}")));
-        for line in taken_over {
-            lines.push(format!("take over from a retired root key: revoked {line}"));
+        for (line, Source { node, signer }) in taken_over {
+            lines.push(format!(
+                "take over from a retired root key: revoked {line} (on {node}, signed by {signer})"
+            ));
         }
         lines.extend(self.reset.iter().map(|node| reset_step(node)));
         let last = [CaAction::Certify, CaAction::Deliver(self.trust.epoch())];
@@ -90,8 +92,10 @@ impl KeyManager<'_> {
         for ((node, found), texts) in hosts.iter().zip(&texts) {
             let mut is_ahead = false;
             for text in texts.iter().filter(|text| !by_text.contains_key(*text)) {
-                match keys.signer_of(text, &verified, &trust.root)? {
-                    Signer::Retired(bundle) => retired.push(bundle),
+                match issuer.signer_of(text, &verified, &trust.root)? {
+                    Signer::Retired { signer, bundle } => {
+                        retired.push((bundle, Source { node: node.name.clone(), signer }));
+                    }
                     Signer::Successor { is_proven: true } => return Err(outdated(&node.name)),
                     Signer::Successor { is_proven: false } => is_ahead = true,
                     Signer::Unknown => {}
@@ -195,6 +199,7 @@ mod tests {
     };
     use super::*;
     use crate::keys::DAY;
+    use crate::keys::issued::Target;
     use crate::keys::issuer::ca_file;
     use crate::keys::tests::{issue, issuer, key_line};
     use crate::transport::pki::bundle::{Ca, CaStage, fingerprint};
@@ -312,9 +317,19 @@ mod tests {
 
     #[test]
     fn only_a_retired_root_key_gets_revocations_taken_over_and_nobody_adds_a_ca() {
-        for signer in ["root", "people/bob", "people/alice"] {
+        for signer in ["root", "people/bob", "people/alice", "peer-authority", "plain"] {
             let fixture = stopped_cluster();
-            let key = certify::load_private_key(&fixture.folder.path().join(signer)).unwrap();
+            let path = fixture.folder.path().join(signer);
+            if signer == "plain" {
+                let key = certify::new_key("plain").unwrap();
+                certify::write_private_key(&path, &key).unwrap();
+                let target = Target::Fingerprint(fingerprint(key.public_key()));
+                fixture.manager().revoke(&target, "", false, &mut silent).unwrap();
+            }
+            let key = certify::load_private_key(&path).unwrap();
+            if signer == "peer-authority" {
+                fixture.manager().rotate(CaRole::Peer, Goal::Done, &mut silent).unwrap();
+            }
             fixture.manager().rotate(CaRole::Root, Goal::Done, &mut silent).unwrap();
             let before = installed(&fixture);
             let ca = |role, key: &PrivateKey| Ca {
@@ -332,10 +347,13 @@ mod tests {
             let text = forged.sign(&key).unwrap().into_bytes();
             fixture.at("n3", |host| host.files.insert(names::BUNDLE.to_owned(), text));
             let repair = repair(&fixture).unwrap();
-            assert_eq!(
-                repair.trust.taken_over,
-                Vec::from_iter((signer == "root").then_some(victim))
+            let mut taken_over = repair.changes();
+            taken_over.retain(|line| line.starts_with("take over"));
+            let print = fingerprint(key.public_key());
+            let expected = format!(
+                "take over from a retired root key: revoked {victim} (on n3, signed by {print})"
             );
+            assert_eq!(taken_over, Vec::from_iter((signer == "root").then_some(expected)));
             assert_eq!(repair.reset, ["n3"]);
             let after = installed(&fixture);
             assert_eq!(after.epoch, before.epoch + 1);

@@ -81,10 +81,34 @@ impl ClusterLock {
         what: &str,
         take_over: bool,
     ) -> Result<ClusterLock, Failure> {
+        ClusterLock::lock_installed(cluster, what, take_over, &[])
+    }
+
+    /// Like [`ClusterLock::of_installed`], but continues if the host of a node in `left_out`
+    /// reports that another run holds its lock.
+    pub(crate) fn leaving_out(
+        cluster: &Cluster,
+        what: &str,
+        left_out: &[String],
+    ) -> Result<ClusterLock, Failure> {
+        must_not_be_elsewhere(cluster, &cluster.named_nodes(&[])?)?;
+        ClusterLock::lock_installed(cluster, what, false, left_out)
+    }
+
+    fn lock_installed(
+        cluster: &Cluster,
+        what: &str,
+        take_over: bool,
+        left_out: &[String],
+    ) -> Result<ClusterLock, Failure> {
         let is_installed = |found: &HostState| found.directory || found.running.is_some();
         let mut exclusive = ClusterLock::claim(cluster, what, is_installed);
         exclusive.holder.force = take_over;
-        exclusive.acquire().into_iter().try_for_each(|taken| taken.unwrap_or(Ok(())))?;
+        for (paths, taken) in exclusive.all_paths.iter().zip(exclusive.acquire()) {
+            if !left_out.contains(&paths.node) {
+                taken.unwrap_or(Ok(()))?;
+            }
+        }
         exclusive.keep_renewing();
         Ok(exclusive)
     }

@@ -5,13 +5,13 @@
 //! interrupted repair is finished by repeating it.
 
 use super::commands::KeyManager;
-use super::delivery::Delivered;
+use super::delivery::{Delivered, Missed, unfinished};
 use super::holders::Holders;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::{NodeManager, STARTUP_TIMEOUT};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
-use crate::facts::trust::{Hosts, Stuck, must_be_one_cluster, offered_bundles};
+use crate::facts::trust::{Hosts, NEWEST_COPY, Stuck, must_be_one_cluster, offered_bundles};
 use crate::host::wait::poll_until;
 use crate::host::{NodePaths, names};
 use crate::keys::newer::text_in;
@@ -22,6 +22,7 @@ use crate::transport::pki::bundle::CaRole;
 use crate::transport::pki::identity;
 use crate::transport::pki::trust_bundle::Bundle;
 use crate::wire::error::{Code, Failure};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -90,9 +91,11 @@ impl KeyManager<'_> {
         // `ahead` has the nodes which claim that the root key was replaced. They keep their bundle.
         let (mut retired, mut ahead, mut reset) = (Vec::new(), Vec::new(), Vec::new());
         for ((node, found), texts) in hosts.iter().zip(&texts) {
+            let is_left_out = self.left_out.contains(&node.name);
             let mut is_ahead = false;
             for text in texts.iter().filter(|text| !by_text.contains_key(*text)) {
                 match issuer.signer_of(text, &verified, &trust.root)? {
+                    Signer::Retired { .. } if is_left_out => {}
                     Signer::Retired { signer, bundle } => {
                         retired.push((bundle, Source { node: node.name.clone(), signer }));
                     }
@@ -101,21 +104,21 @@ impl KeyManager<'_> {
                     Signer::Unknown => {}
                 }
             }
+            if is_left_out {
+                continue;
+            }
             let lists_root = |bundle: &Bundle| {
                 bundle.roots(&trust.root).iter().any(|it| it.key_data() == trust.root.key_data())
             };
             let active = text_in(found, names::BUNDLE).or(text_in(found, identity::BUNDLE));
             if is_ahead {
-                ahead.push(&node.name);
+                ahead.push(node.name.as_str());
             } else if active.is_some_and(|text| !by_text.get(text).is_some_and(lists_root)) {
                 reset.push(node.name.clone());
             }
         }
-        if let Some(node) = ahead.first()
-            && ahead.len() * 2 >= hosts.len()
-        {
-            return Err(outdated(node));
-        }
+        let counted = hosts.iter().filter(|(node, _)| !self.left_out.contains(&node.name)).count();
+        must_be_minority(&ahead, counted)?;
         trust.take_over(&retired);
         if CaRole::ALL.into_iter().any(|role| trust.changes(role)) {
             self.must_reach_all(reached)?;
@@ -148,22 +151,30 @@ impl KeyManager<'_> {
         repair: &Repair,
         on_step: StepCallback<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
-        let _exclusive = ClusterLock::of_installed(self.cluster, REPAIR, false)?;
+        let _exclusive = ClusterLock::leaving_out(self.cluster, REPAIR, self.left_out)?;
         on_step(&format!("sign trust bundle {}", repair.trust.epoch()))?;
         let signed = issuer.begin_repair(&repair.trust)?;
         on_step(&Step::from(CaAction::Certify).to_string())?;
         let mut certified = self.certify_outdated(&issuer)?;
         issuer.finish_repair(&signed)?;
+        // One host must not keep the repaired bundle from the others.
+        let mut missed = Vec::new();
         for name in &repair.reset {
             on_step(&reset_step(name))?;
-            self.reset(issuer.keys(), self.cluster.known_node(name)?)?;
+            if let Err(why) = self.reset(issuer.keys(), self.cluster.known_node(name)?) {
+                missed.push(Missed { name: name.clone(), why });
+            }
         }
         if !repair.reset.is_empty() {
             // A host with an unknown root key got no certificates above.
             certified = self.certify_outdated(&issuer)?;
         }
-        let delivered = self.deliver(issuer.keys(), on_step);
-        let delivered = delivered.map_err(|failure| certified.add_signing_error(failure))?;
+        on_step(&Step::from(CaAction::Deliver(repair.trust.epoch())).to_string())?;
+        let (delivered, undelivered) = self.deliver_to_reachable(issuer.keys(), on_step)?;
+        missed.extend(undelivered);
+        if !missed.is_empty() {
+            return Err(certified.add_signing_error(incomplete(repair.trust.epoch(), missed)));
+        }
         certified.must_be_complete()?;
         self.resume_node_rotations(&mut issuer, on_step)?;
         Ok(delivered)
@@ -185,6 +196,39 @@ impl KeyManager<'_> {
         }
         Ok(())
     }
+}
+
+/// Fails if the nodes in `ahead`, which claim that the root key was replaced, are at least half of
+/// the `counted` nodes.
+fn must_be_minority(ahead: &[&str], counted: usize) -> Result<(), Failure> {
+    let Some(first) = ahead.first() else { return Ok(()) };
+    if ahead.len() * 2 < counted {
+        return Ok(());
+    }
+    let mut failure = outdated(first);
+    if ahead.len() < counted {
+        let names = ahead.join(",");
+        failure.hint = ctl_hint!(
+            "{NEWEST_COPY}; if nobody has replaced the root key, leave out the hosts that claim \
+             so: {}",
+            "keys repair --force {names}"
+        );
+    }
+    Err(failure)
+}
+
+/// Builds the error for a repair that has not reached the `missed` nodes.
+fn incomplete(epoch: u64, missed: Vec<Missed>) -> Failure {
+    let message = format!("trust bundle {epoch} is signed, but not every node was repaired");
+    let names: BTreeSet<&str> = missed.iter().map(|it| it.name.as_str()).collect();
+    let names = Vec::from_iter(names).join(",");
+    let last = ctl_hint!(
+        "then repeat: {}; or leave those nodes out: {}",
+        "keys repair",
+        "keys repair --force {names}"
+    );
+    let reasons = missed.into_iter().map(|Missed { why, .. }| (why.message, why.hint));
+    unfinished(&message, reasons.collect(), last)
 }
 
 fn outdated(node: &str) -> Failure {

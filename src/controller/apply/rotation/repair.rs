@@ -2,7 +2,7 @@
 //! [`keys::repair`](crate::keys::repair) decides what the repaired trust bundle contains.
 //!
 //! All nodes change at once, because there may be no CA that they could trust in the meantime. An
-//! interrupted repair is finished by repeating it.
+//! interrupted repair is finished by repeating it, and by restarting a node if the error says so.
 
 use super::commands::KeyManager;
 use super::delivery::{Delivered, Missed, unfinished};
@@ -171,13 +171,25 @@ impl KeyManager<'_> {
         }
         on_step(&Step::from(CaAction::Deliver(repair.trust.epoch())).to_string())?;
         let (delivered, undelivered) = self.deliver_to_reachable(issuer.keys(), on_step)?;
-        missed.extend(undelivered);
+        missed.extend(undelivered.into_iter().map(|it| self.with_restart_hint(it)));
         if !missed.is_empty() {
             return Err(certified.add_signing_error(incomplete(repair.trust.epoch(), missed)));
         }
         certified.must_be_complete()?;
         self.resume_node_rotations(&mut issuer, on_step)?;
         Ok(delivered)
+    }
+
+    /// Adds the advice for a node that an interrupted repair has reset, but not restarted. Its
+    /// files look repaired, while its process still follows the other root key.
+    fn with_restart_hint(&self, mut missed: Missed) -> Missed {
+        if let Some(node) = self.cluster.topology.node(&missed.name) {
+            missed.why.hint.push_str(&ctl_hint!(
+                "; if an earlier repair was interrupted, restart the node: {}",
+                "restart" + node.name
+            ));
+        }
+        missed
     }
 
     /// Replaces a node's root key and its saved bundle, which the node reads only when it starts.

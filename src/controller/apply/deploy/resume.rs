@@ -12,6 +12,7 @@ use super::upgrade::previous;
 use crate::advice::Command;
 use crate::apply::nodes::restart_step;
 use crate::apply::rotation::operation::{KeyOperation, PREFIX, RENEW, epoch};
+use crate::apply::rotation::repair::REPAIR;
 use crate::facts::cluster::Cluster;
 use crate::facts::journal;
 use crate::facts::journal::Run;
@@ -35,6 +36,12 @@ pub(crate) enum Remaining {
 
 /// Returns the remaining work of `run`. Fails if the run cannot be resumed.
 pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failure> {
+    if run.verb == REPAIR {
+        // A repair must show its plan again, and `keys resume` would continue a paused rotation.
+        let message = format!("{} cannot be resumed", describe(run));
+        let hint = how_to_go_on(&run.verb, &run.id, &cluster.file);
+        return Err(Failure::new(Code::BadSettings, message, hint));
+    }
     if run.verb.starts_with(PREFIX) {
         return KeyOperation::completing(run, epoch(cluster)?).map(Remaining::Keys);
     }
@@ -72,7 +79,10 @@ fn is_resumable(verb: &str) -> bool {
 /// Returns a hint on how to continue an interrupted run of the command `verb`.
 pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     let file = inventory.to_string_lossy();
-    if is_resumable(verb) {
+    if verb == REPAIR {
+        let args = format!("{REPAIR} -i {}", shell_words::quote(&file));
+        format!("repeat it: {}", Command::CtlWithInventory(&args))
+    } else if is_resumable(verb) {
         let args = format!("resume {run} -i {}", shell_words::quote(&file));
         format!("continue with: {}", Command::CtlWithInventory(&args))
     } else {

@@ -96,7 +96,16 @@ impl<'a> KeyManager<'a> {
             return Ok(delivered);
         }
         let missed = missed.into_iter().map(|Missed { why, .. }| (why.message, why.hint));
-        Err(incomplete_delivery(keys.trust_bundle().epoch, missed.collect()))
+        let mut failure = incomplete_delivery(keys.trust_bundle().epoch, missed.collect());
+        if let Ok(Some((role, _))) = keys.rotating()
+            && keys.has_paused(role).unwrap_or(false)
+        {
+            failure.hint.push_str(&format!(
+                "\nthat command also continues the rotation of the {role} CA, so first make sure \
+                 that the users have their new files"
+            ));
+        }
+        Err(failure)
     }
 
     /// Delivers the credentials to every reachable host. Returns the outcomes and the failures.

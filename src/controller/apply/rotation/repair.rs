@@ -27,7 +27,7 @@ use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The command's name in the journal and in the hosts' locks. Resuming it runs `keys resume`.
+/// The command's name in the journal and in the hosts' locks.
 pub(crate) const REPAIR: &str = "keys repair";
 
 /// What a repair will do.

@@ -4,6 +4,7 @@
 //! A CA stays only if its private key is available here, so a host cannot add one.
 
 use super::ca_stages::restage;
+use super::issuer::ca_file;
 use super::merge::merge;
 use super::{Issuer, KeysError};
 use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
@@ -188,7 +189,7 @@ impl Issuer {
                 Ok(_) => return Ok(Some(key)),
                 Err(KeysError::NoSigner { .. } | KeysError::Load(TrustError::Malformed { .. })) => {
                 }
-                Err(error) => return Err(error),
+                Err(error) => return Err(advise_if_forgotten(role, error)),
             }
         }
         Ok(None)
@@ -203,7 +204,7 @@ impl Issuer {
         self.keys = self.keys.with_bundle(bundle.clone(), None);
         for role in repair.created.iter().copied() {
             self.discard_used_successor(role)?;
-            let key = self.create_successor(role)?;
+            let key = self.create_successor(role).map_err(|it| advise_if_forgotten(role, it))?;
             bundle.ca_keys.push(Ca { role, stage: CaStage::Current, key });
         }
         self.keys = self.keys.with_bundle(bundle.clone(), None);
@@ -215,5 +216,19 @@ impl Issuer {
     pub(crate) fn finish_repair(&mut self, signed: &str) -> Result<(), KeysError> {
         self.adopt(signed)?;
         CaRole::ALL.into_iter().try_for_each(|role| self.settle(role))
+    }
+}
+
+/// Adds the way out to an error about a CA's passphrase. A repair cannot replace the root key.
+fn advise_if_forgotten(role: CaRole, error: KeysError) -> KeysError {
+    match error {
+        KeysError::Locked { path, why, .. }
+            if role != CaRole::Root && !path.ends_with(ca_file(CaRole::Root)) =>
+        {
+            let next = "retry in a terminal, or with SSH_ASKPASS; if the passphrase is forgotten, \
+                move that file away, and repeat the repair to replace the CA";
+            KeysError::Locked { path, why, next }
+        }
+        error => error,
     }
 }

@@ -293,7 +293,10 @@ impl Signers {
             return Err(KeysError::NeedsSuccessor { role, path });
         }
         let key = certify::new_key(comment)?;
-        self.write_successor(role, &key)?;
+        // If the old key's file is lost, only the root key shows how the operator protects keys.
+        let [old, _] = self.paths(role);
+        let model = if certify::load_key_file(&old).is_ok() { role } else { CaRole::Root };
+        self.write_successor(role, &key, model)?;
         Ok(key.public_key().clone())
     }
 
@@ -305,12 +308,18 @@ impl Signers {
             return Ok(());
         }
         let key = certify::load_key_file(&path)?;
-        if key.is_encrypted() { Ok(()) } else { self.write_successor(role, &key) }
+        if key.is_encrypted() { Ok(()) } else { self.write_successor(role, &key, role) }
     }
 
-    fn write_successor(&self, role: CaRole, key: &PrivateKey) -> Result<(), KeysError> {
+    /// Writes the successor key, with the passphrase of the key of `model` if that has one.
+    fn write_successor(
+        &self,
+        role: CaRole,
+        key: &PrivateKey,
+        model: CaRole,
+    ) -> Result<(), KeysError> {
         let [_, path] = self.paths(role);
-        let Some((like, passphrase)) = self.passphrase(role)? else {
+        let Some((like, passphrase)) = self.passphrase(model)? else {
             return Ok(certify::write_private_key(&path, key)?);
         };
         let locked = certify::with_passphrase(key, &passphrase, &like.key)?;

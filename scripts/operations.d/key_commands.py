@@ -330,6 +330,8 @@ class Renew(KeyOperation):
 class Repair(KeyOperation):
     """`keys repair`, which needs nothing but the hosts and a valid root key."""
 
+    is_finished = False
+
     def needs_root_key(self) -> bool:
         return True
 
@@ -361,6 +363,7 @@ class Repair(KeyOperation):
 
     def succeeded(self, output: Output) -> None:
         world = self.world
+        self.is_finished = True
         self.complete_own_revocations()
         self.keys.has_interrupted_rotation = False
         world.is_rotation_paused = False

@@ -24,6 +24,7 @@ class Refusal(Enum):
     UNLISTED_MEMBER = "the inventory lacks a member", (FAILED, BAD_SETTINGS)
     REVOKED = "a credential is revoked or expired", (FAILED, BAD_SETTINGS)
     ROTATING = "another rotation is unfinished", (BAD_SETTINGS,)
+    REPAIRING = "a repair must be repeated, and not resumed", (BAD_SETTINGS,)
     HOLDERS = "users need new files", (PENDING,)
     CHANGES = "the plan has steps", (PENDING,)
     NOTHING_TO_DO = "the target does not exist", (NOT_FOUND,)

@@ -35,7 +35,10 @@ class Resume(Operation):
 
     def refusals(self) -> set[Refusal]:
         """Allows the failures of any earlier run of this copy, since any may be resumed."""
-        return {Refusal.NOTHING_TO_DO}.union(*(run.refusals() for run in self.earlier_runs()))
+        refusals = {Refusal.NOTHING_TO_DO}.union(*(run.refusals() for run in self.earlier_runs()))
+        if any(isinstance(run, Repair) and not run.is_finished for run in self.keys.runs.values()):
+            refusals.add(Refusal.REPAIRING)
+        return refusals
 
     def start(self) -> list[str]:
         # A resumed deployment plans again, with the inventory that it is given now.
@@ -46,7 +49,7 @@ class Resume(Operation):
         if isinstance(self.interrupted, Deploy):
             self.deployment.installed = self.interrupted.installed
         for run in self.earlier_runs():
-            if isinstance(run, (Rotate, Repair)):
+            if isinstance(run, Rotate):
                 # This finds the applications that the run cannot protect.
                 run.start()
         return ["resume"]

@@ -174,7 +174,8 @@ impl<N: Opens> Task<'_, N> {
         }
         // Use the separate channel for renewals if it opens in time, and the main one otherwise.
         if class == Class::Renewal {
-            let (primary, limit) = ((&client, connection.as_ref()), late_after.unwrap_or(left));
+            let primary = (&client, connection.as_ref());
+            let limit = late_after.unwrap_or(left);
             client =
                 Box::pin(cluster.link.renewals(primary, generation, limit)).await.unwrap_or(client);
         }
@@ -282,8 +283,10 @@ impl<'a, N: Opens> Attempts<'a, N> {
     }
 
     pub(super) async fn run(&mut self) -> Outcome {
-        let (Attempts { task, timeout, results }, mut backoff) = (self, Backoff::default());
-        let (task, mut least) = (&*task, Duration::ZERO);
+        let Attempts { task, timeout, results } = self;
+        let mut backoff = Backoff::default();
+        let task = &*task;
+        let mut least = Duration::ZERO;
         loop {
             let step = results.race(task, pin!(task.attempt(least))).await;
             let lacks_channel = matches!(step, Ok(Step::NoChannel(_)));
@@ -564,8 +567,8 @@ mod tests {
             let nodes = nodes
                 .iter()
                 .map(|responds| Node { responds: *responds, requests: requests.clone() });
-            let (cluster, renewal) =
-                (Cluster::new(nodes.collect()), Request::RenewLease(LeaseId(7)));
+            let cluster = Cluster::new(nodes.collect());
+            let renewal = Request::RenewLease(LeaseId(7));
             assert_eq!(cluster.send(&renewal.into(), Duration::from_secs(6)).await, Ok(lease()));
         }
     }

@@ -173,7 +173,8 @@ impl Link {
     ) -> Option<RpcClient> {
         let connection = connection?;
         let open = || {
-            let (connection, delegation) = (Arc::clone(connection), primary.delegation());
+            let connection = Arc::clone(connection);
+            let delegation = primary.delegation();
             // Use a separate task, so that opening continues even if this renewal is cancelled.
             let opening = tokio::spawn(async move {
                 let opening = RpcClient::open_for(&connection, delegation);
@@ -242,7 +243,8 @@ impl Link {
 
     /// Connects to the first reachable node.
     async fn dial<N: Opens>(&self, nodes: &[Arc<N>], deadline: Instant) -> Result<Channel, String> {
-        let (left, count) = (left_until(deadline), nodes.len());
+        let left = left_until(deadline);
+        let count = nodes.len();
         let order: Vec<usize> = {
             let mut current = self.current();
             current.generation += 1;
@@ -254,7 +256,8 @@ impl Link {
         // the others.
         let preferred = count - usize::from(self.current().generation > 1);
         let again = |position: usize| {
-            let (node, left) = (&nodes[order[position]], left_until(deadline));
+            let node = &nodes[order[position]];
+            let left = left_until(deadline);
             (!node.refused_key() && left >= REDIAL_TIME_MIN).then(|| node.open(left))
         };
         let First { opened, closed } = Box::pin(first_preferring(attempts, preferred, again)).await;
@@ -268,7 +271,8 @@ impl Link {
             return Err(node_errors::combine(&why));
         };
         current.index = order[position];
-        let (client, connection) = (open.client.clone(), open.connection.clone());
+        let client = open.client.clone();
+        let connection = open.connection.clone();
         current.open = Some(open);
         Ok((client, connection, current.generation))
     }

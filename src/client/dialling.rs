@@ -56,7 +56,8 @@ fn recent_refusals() -> MutexGuard<'static, Refusals> {
 }
 
 fn record_refusal(proxy: &[String], reason: &str) {
-    let (mut refusals, now) = (recent_refusals(), Instant::now());
+    let mut refusals = recent_refusals();
+    let now = Instant::now();
     let until = refusals.get(proxy).map_or(now, |(until, _)| *until) + REFUSAL_TTL;
     refusals.insert(proxy.to_vec(), (until.min(now + REFUSAL_TTL_MAX), reason.to_owned()));
 }

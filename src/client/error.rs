@@ -88,7 +88,8 @@ impl From<error::Failure> for Error {
 impl Error {
     /// Converts an internal failure. `request_id` is the id of the request if it was a write.
     pub(super) fn new(failure: error::Failure, request_id: Option<String>) -> Error {
-        let (code, failure) = (failure.code, Failure::from(failure));
+        let code = failure.code;
+        let failure = Failure::from(failure);
         match (code, request_id) {
             (Code::Compacted, _) => Error::Compacted(failure),
             (Code::Lost, _) => Error::Lost(failure),

@@ -70,8 +70,10 @@ where
     let mut waiting = VecDeque::from_iter(endpoints.into_iter().enumerate());
     let count = waiting.len();
     let mut trying = FuturesUnordered::new();
-    let (mut closed, mut idle) = (Vec::new(), Vec::new());
-    let (silence, reached) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let mut closed = Vec::new();
+    let mut idle = Vec::new();
+    let silence = Arc::new(Notify::new());
+    let reached = Arc::new(Notify::new());
     loop {
         if trying.len() < CONCURRENT_MAX
             && let Some((index, endpoint)) = waiting.pop_front()

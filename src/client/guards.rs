@@ -168,8 +168,11 @@ impl Client {
     pub async fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         let held_lease =
             Arc::new(HeldLease::grant(self, whole_seconds(ttl), &note_of_this_program()).await?);
-        let (stop, (lost_tx, lost)) = (CancellationToken::new(), watch::channel(None));
-        let (client, kept, stopped) = (self.clone(), Arc::clone(&held_lease), stop.clone());
+        let stop = CancellationToken::new();
+        let (lost_tx, lost) = watch::channel(None);
+        let client = self.clone();
+        let kept = Arc::clone(&held_lease);
+        let stopped = stop.clone();
         let task = tokio::spawn(async move {
             lost_tx.send_replace(stopped.run_until_cancelled(kept.keep(&client)).await);
             stopped.cancelled().await;
@@ -193,7 +196,8 @@ impl Client {
         let mut registrar =
             Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
         registrar.put(&Paced::new(self)).await?;
-        let (client, stopped) = (self.clone(), CancellationToken::new());
+        let client = self.clone();
+        let stopped = CancellationToken::new();
         let stop = stopped.clone().drop_guard();
         let task = tokio::spawn(async move {
             stopped.run_until_cancelled(Box::pin(registrar.keep(&client))).await;
@@ -266,9 +270,11 @@ impl Client {
         let plan = LockPlan { holders: holders.unwrap_or(1), wait, ..LockPlan::new(name, value) };
         plan.check()?;
         let ttl_seconds = ttl.map_or(LOCK_TTL_SECONDS, whole_seconds);
-        let (stopped, (lost_tx, lost)) = (CancellationToken::new(), watch::channel(None));
-        let (client, stop, (held_tx, held)) =
-            (self.clone(), stopped.clone().drop_guard(), oneshot::channel());
+        let stopped = CancellationToken::new();
+        let (lost_tx, lost) = watch::channel(None);
+        let client = self.clone();
+        let stop = stopped.clone().drop_guard();
+        let (held_tx, held) = oneshot::channel();
         // Use a separate task, so that the client leaves the lock's queue even if this future is
         // dropped.
         let task = tokio::spawn(async move {

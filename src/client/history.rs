@@ -55,13 +55,15 @@ impl Client {
         lookback.from = from_revision.map(Position::at);
         lookback.since_millis = since.map(|since| since.as_millis().try_into().unwrap_or(u64::MAX));
         (lookback.user, lookback.values, lookback.previous_values) = (user, values, values);
-        let (mut listing, mut changes) =
-            (Listing::new(&HistoryPlan { query: lookback, limit }), Vec::new());
+        let mut listing = Listing::new(&HistoryPlan { query: lookback, limit });
+        let mut changes = Vec::new();
         loop {
             let (page, is_last) = listing.next(self).await?;
             changes.extend(page.changes);
             if is_last {
-                let (first_revision, revision, more) = (page.first, page.last, listing.more);
+                let first_revision = page.first;
+                let revision = page.last;
+                let more = listing.more;
                 return Ok(History { changes, first_revision, revision, more });
             }
         }
@@ -102,7 +104,8 @@ impl Client {
         value: impl AsRef<[u8]>,
         lease: Attach,
     ) -> Result<u64, Error> {
-        let (key, value) = (copy(key), copy(value));
+        let key = copy(key);
+        let value = copy(value);
         self.write(Request::Put { key, value, condition: Condition::Always, lease }).await
     }
 
@@ -119,7 +122,8 @@ impl Client {
     /// # Errors
     /// [`Error::Denied`] without permission to read the whole prefix.
     pub async fn count(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
-        let (detail, consistency) = (Detail::Count, Consistency::Linearizable);
+        let detail = Detail::Count;
+        let consistency = Consistency::Linearizable;
         let mut scan = Scan::default();
         (scan.prefix, scan.detail, scan.consistency) = (copy(prefix), detail, consistency);
         match self.call(Request::List(scan)).await? {

@@ -171,7 +171,8 @@ impl Client {
 
     fn from_logins(logins: Vec<NodeConnector>) -> Client {
         let cluster = Arc::new(Cluster::new(logins));
-        let (session, timeout) = (Arc::default(), TIMEOUT_DEFAULT);
+        let session = Arc::default();
+        let timeout = TIMEOUT_DEFAULT;
         Client { cluster, session, discovery: None, timeout, request_id: None }
     }
 
@@ -249,7 +250,8 @@ impl Client {
         value: impl AsRef<[u8]>,
     ) -> Result<u64, Error> {
         let condition = Condition::unchanged_since(revision);
-        let (key, value) = (copy(key), copy(value));
+        let key = copy(key);
+        let value = copy(value);
         self.write(Request::Put { key, value, condition, lease: Attach::None }).await
     }
 
@@ -464,8 +466,9 @@ mod tests {
     /// tested here or the kind is explicitly skipped.
     #[tokio::test]
     async fn each_request_has_a_method_that_refuses_a_long_key_before_it_dials() {
-        let (host, host_principal, check) =
-            (String::new(), String::new(), HostCheck::by(Vec::new()));
+        let host = String::new();
+        let host_principal = String::new();
+        let check = HostCheck::by(Vec::new());
         let nowhere = Endpoint { host, port: 0, host_principal, check, by_way_of: None };
         let identity = ClientIdentity::Key(Arc::new(certify::new_key("").unwrap()));
         let client = Client::of(vec![Node::new("node1".to_owned(), nowhere, identity)]);

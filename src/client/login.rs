@@ -42,7 +42,8 @@ pub(super) struct NodeConnector {
 impl NodeConnector {
     /// Creates the state for `endpoint`, without connecting.
     pub(super) fn new(endpoint: NodeEndpoint) -> NodeConnector {
-        let (refused_key, untrusted_series) = (AtomicBool::new(false), Mutex::default());
+        let refused_key = AtomicBool::new(false);
+        let untrusted_series = Mutex::default();
         NodeConnector {
             name: endpoint.name(),
             endpoint,

@@ -67,7 +67,8 @@ pub fn check_locally(
     tool: PathBuf,
     progress: StepCallback<'_>,
 ) -> Result<Report, Failure> {
-    let (file, host) = (topology.file.clone(), local_host());
+    let file = topology.file.clone();
+    let host = local_host();
     let cluster = Cluster {
         topology,
         file,

@@ -198,11 +198,13 @@ impl Shared {
         late_after: Option<Duration>,
     ) -> Result<(u64, bool), RpcError> {
         let limit = timeout.min(TIMEOUT_MAX) + GRACE;
-        let (now, state) = (Instant::now(), &mut *self.lock());
+        let now = Instant::now();
+        let state = &mut *self.lock();
         if let Some(reason) = &state.broken {
             return Err(RpcError::NotSent(reason.clone()));
         }
-        let (until, late_at) = (now + limit, late_after.map(|it| now + it));
+        let until = now + limit;
+        let late_at = late_after.map(|it| now + it);
         self.set_alarm(state, late_at.unwrap_or(until));
         state.next_id += 1;
         let waiting = PendingCall {
@@ -359,7 +361,8 @@ impl RpcClient {
         // The closure below must hold `shared` weakly, to avoid a reference cycle: the connection's
         // task owns the closure, `shared` holds a handle to this channel, and that handle keeps the
         // connection's task running.
-        let (mut decoder, shared) = (FrameDecoder::new(), Arc::downgrade(&client.shared));
+        let mut decoder = FrameDecoder::new();
+        let shared = Arc::downgrade(&client.shared);
         let receiver = channel.receive(move |bytes| {
             if let Some(shared) = shared.upgrade()
                 && let Err(reason) = dispatch_responses(&mut decoder, bytes, &shared)

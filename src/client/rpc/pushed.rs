@@ -232,7 +232,8 @@ mod tests {
     }
 
     fn poll(watcher: u64) -> Poll {
-        let (keys, from) = (KeyRange::prefix("k"), Position::at(2));
+        let keys = KeyRange::prefix("k");
+        let from = Position::at(2);
         Poll { watcher, keys, from, previous: false, wait_millis: 1 }
     }
 
@@ -249,7 +250,8 @@ mod tests {
     fn abandoned_watches_are_bounded_and_expire() {
         for bytes in [0, 100_000] {
             let mut watches = BusyWatches { is_offered: true, ..BusyWatches::default() };
-            let (waiting, body) = (&mut Waiting::new(), vec![0; bytes]);
+            let waiting = &mut Waiting::new();
+            let body = vec![0; bytes];
             for watcher in 0..2 * WATCHES_MAX as u64 {
                 let poll = poll(watcher);
                 watches.note(&poll, &Ok(page()));

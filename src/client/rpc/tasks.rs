@@ -26,7 +26,8 @@ pub(super) async fn write(
             // task immediately after the first caller wakes it. Without the yield, each packet
             // would therefore hold only one request.
             tokio::task::yield_now().await;
-            let (mut out, mut next) = (Vec::new(), Some(first));
+            let mut out = Vec::new();
+            let mut next = Some(first);
             while let Some(RequestFrame { id, timeout, client_request: call, credit }) = next.take()
             {
                 // Skip the request if its caller has been cancelled.

@@ -347,7 +347,8 @@ impl SshConfig {
 
     /// Returns the options of the node `name`, if this client can connect with them.
     fn host(&self, name: &str) -> Result<&HostBlock, ConfigError> {
-        let (path, name) = (self.path.clone(), name.to_owned());
+        let path = self.path.clone();
+        let name = name.to_owned();
         match self.hosts.iter().find(|host| host.name == name) {
             // This client does not support `ProxyUseFdpass`. Reject it only together with a
             // `ProxyCommand`, because `ssh` ignores it otherwise.
@@ -383,14 +384,17 @@ impl SshConfig {
     pub fn node(&self, name: &str, agent: Option<&Path>) -> Result<Node, ConfigError> {
         let host = self.host(name)?;
         let missing = |option| {
-            let (path, name) = (self.path.clone(), name.to_owned());
+            let path = self.path.clone();
+            let name = name.to_owned();
             ConfigError::Missing { path, name, option }
         };
         let credentials = |source| ConfigError::Credentials { name: name.to_owned(), source };
         let alias = host.host_key_alias.clone().ok_or_else(|| missing("HostKeyAlias"))?;
         let known_hosts = host.known_hosts.as_ref().ok_or_else(|| missing("UserKnownHostsFile"))?;
         let bad_path = |option, text: &String, reason| {
-            let (path, name, text) = (self.path.clone(), name.to_owned(), text.clone());
+            let path = self.path.clone();
+            let name = name.to_owned();
+            let text = text.clone();
             ConfigError::Expansion { path, name, option, text, reason }
         };
         let filled = |option, text: &String| {

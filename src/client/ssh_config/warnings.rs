@@ -102,7 +102,8 @@ pub(super) fn find(sections: &[Section], nodes: &[HostBlock], others: &[String])
 fn unknown_keywords(sections: &[Section]) -> Warnings {
     let known = format!("{KEYWORDS} {OTHER_KEYWORDS}").to_ascii_lowercase();
     let known: BTreeSet<&str> = known.split(' ').collect();
-    let (mut warnings, mut tolerated) = (Warnings::new(), Vec::<String>::new());
+    let mut warnings = Warnings::new();
+    let mut tolerated = Vec::<String>::new();
     for setting in sections.iter().flat_map(|section| &section.options) {
         let keyword = &setting.keyword;
         if keyword == "ignoreunknown" {

@@ -149,7 +149,8 @@ impl CredentialsFolder {
         subject: Option<&PublicKey>,
         installed: &Installed,
     ) -> Result<(), Failure> {
-        let (name, files) = (&self.name, self.files());
+        let name = &self.name;
+        let files = self.files();
         let cluster = &keys.trust_bundle().cluster;
         if files.key == files.known_hosts || files.key == files.config {
             return Err(refusal(&files.key, "would also be the private key"));

@@ -24,7 +24,8 @@ pub(super) fn with_grouped_commands(program: Command) -> Command {
             // Show each description only up to its first semicolon. The details after it, such as
             // exit codes, appear in the command's own help.
             let summary = about.split(';').next().unwrap_or_default();
-            let (name, width) = (command.get_name(), width.unwrap_or_default());
+            let name = command.get_name();
+            let width = width.unwrap_or_default();
             template.push_str(&format!("  {name:width$}  {summary}\n"));
         }
     }

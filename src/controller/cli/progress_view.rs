@@ -331,7 +331,8 @@ mod tests {
 
     #[test]
     fn each_host_has_its_line_with_what_it_does_and_its_bytes() {
-        let (terminal, names) = (FakeTerminal::default(), ["n1", "node20"].map(str::to_owned));
+        let terminal = FakeTerminal::default();
+        let names = ["n1", "node20"].map(str::to_owned);
         let mut display = LiveDisplay::on(Box::new(terminal.clone()), &names);
         display.step(None, "send the program to n1, node20");
         display.begins("n1", "send the program");

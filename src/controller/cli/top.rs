@@ -209,7 +209,8 @@ pub(super) fn of_cluster(
     query: TopQuery,
     format: Format,
 ) -> Result<u8, Failure> {
-    let (nodes, client) = (cluster.named_nodes(names)?, cluster.node_client()?);
+    let nodes = cluster.named_nodes(names)?;
+    let client = cluster.node_client()?;
     let endpoints = nodes.into_iter().map(|node| client.endpoint(&Contact::of(node))).collect();
     client.run(run(endpoints, query, DIAL_TIMEOUT + REPORT_TIMEOUT, format))
 }

@@ -220,8 +220,9 @@ impl Checker {
     }
 
     fn sidecar_user(&mut self, at: &FileLine, entry: &Entry) -> (Rights, Option<PathBuf>) {
-        let (what, mut rights_text, mut file) =
-            (format!("{USERS}: {}", entry.key), String::new(), None);
+        let what = format!("{USERS}: {}", entry.key);
+        let mut rights_text = String::new();
+        let mut file = None;
         for field in self.entries(at.clone(), &what, &entry.node.value) {
             match field.key.as_str() {
                 "rights" => rights_text = self.joined_text(at, &what, &field.node.value),
@@ -249,10 +250,11 @@ impl Checker {
     /// them.
     pub(super) fn list_members(&mut self, sidecars: &mut [(&Host, SidecarSpec)]) {
         let urls = sidecars.iter().filter_map(|(_, spec)| spec.etcd.advertised.clone());
-        let (urls, mut first): (Vec<_>, _) = (urls.collect(), None);
+        let urls: Vec<_> = urls.collect();
+        let mut first = None;
         for (host, spec) in sidecars.iter_mut().filter(|(_, it)| it.etcd.advertised.is_some()) {
-            let (at, EtcdPort { users, advertised, .. }) =
-                ((self.file.clone(), host.line), &spec.etcd);
+            let at = (self.file.clone(), host.line);
+            let EtcdPort { users, advertised, .. } = &spec.etcd;
             let users = users.clone().map(|all| {
                 all.into_iter().map(|(name, (rights, file))| (name, rights, file.is_some()))
             });

@@ -180,7 +180,8 @@ fn collect(folder: &Path, levels: usize, found: &mut Vec<PathBuf>) -> Result<(),
     let mut names: Vec<_> = entries.map_err(unreadable)?.iter().map(|e| e.file_name()).collect();
     names.sort();
     for name in names {
-        let (extension, path) = (extension(&name), folder.join(&name));
+        let extension = extension(&name);
+        let path = folder.join(&name);
         let Some(extension) = extension else { continue };
         if path.is_dir() {
             if extension.is_empty() {

@@ -111,7 +111,8 @@ fn ranges(pattern: &str) -> Result<Vec<String>, Fault> {
 /// Expands the text between one pair of brackets. Returns `None` if it is malformed.
 fn range_values(range: &str) -> Option<Result<Vec<String>, Fault>> {
     let mut parts = range.split(':');
-    let (first, last) = (parts.next()?, parts.next()?);
+    let first = parts.next()?;
+    let last = parts.next()?;
     let first = if first.is_empty() { "0" } else { first };
     let step: usize = parts.next().map_or(Some(1), |step| step.parse().ok())?;
     if parts.next().is_some() || step == 0 {

@@ -94,7 +94,8 @@ impl Checker {
             match first {
                 None => (logins.user_cas, first) = (self.user_cas(host), Some(host)),
                 Some(first) if !have_same_value(first, host, USER_CAS) => {
-                    let (other_host, variable) = (first.name.clone(), USER_CAS);
+                    let other_host = first.name.clone();
+                    let variable = USER_CAS;
                     let fault = Fault::Differs { host: host.name.clone(), variable, other_host };
                     self.problem((self.file.clone(), host.line), fault);
                 }
@@ -115,7 +116,8 @@ impl Checker {
             Value::Map(entries) => &entries[..],
             Value::Null => &[],
             other => {
-                let (what, found) = (what.to_owned(), other.kind());
+                let what = what.to_owned();
+                let found = other.kind();
                 self.problem(at.clone(), Fault::Shape { what, found, wanted: "a mapping" });
                 &[]
             }
@@ -158,7 +160,8 @@ impl Checker {
         let Setting { file, line, value } = &**setting;
         let mut accounts = Vec::new();
         for Entry { key, line, node } in self.entries((file.clone(), *line), ACCOUNTS, value) {
-            let (at, what) = ((file.clone(), *line), format!("{ACCOUNTS}: {key}"));
+            let at = (file.clone(), *line);
+            let what = format!("{ACCOUNTS}: {key}");
             let name = key.strip_prefix('%').unwrap_or(key);
             if name.is_empty() || name.contains(|c: char| c.is_control() || ":/".contains(c)) {
                 let wanted = "the name of an account, \"%GROUP\" or \"*\"";
@@ -185,7 +188,8 @@ impl Checker {
             let listed = self.user_ca(&at, entry).unwrap_or_default();
             let has_key = |it: &&CaPrincipal| listed.iter().any(|new| new.key == it.key);
             if let Some(other) = all.iter().find(has_key) {
-                let (what, value) = (format!("{USER_CAS}: {}", entry.key), other.ca.clone());
+                let what = format!("{USER_CAS}: {}", entry.key);
+                let value = other.ca.clone();
                 self.invalid(
                     at,
                     &what,
@@ -218,7 +222,8 @@ impl Checker {
         };
         let key =
             self.ca_key((at.0.clone(), key.line), &format!("{what}: key"), &key.node.value)?;
-        let (at, what) = ((at.0.clone(), principals.line), format!("{what}: principals"));
+        let at = (at.0.clone(), principals.line);
+        let what = format!("{what}: principals");
         let mut listed = Vec::new();
         for Entry { key: principal, line, node } in
             self.entries(at.clone(), &what, &principals.node.value)
@@ -232,8 +237,9 @@ impl Checker {
             }
             let what = format!("{what}: {principal}");
             let text = self.joined_text(&at, &what, &node.value);
-            let (ca, principal, rights) =
-                (ca.clone(), principal.clone(), self.rights(at, &what, text));
+            let ca = ca.clone();
+            let principal = principal.clone();
+            let rights = self.rights(at, &what, text);
             listed.push(CaPrincipal { ca, principal, rights, key: key.clone() });
         }
         if listed.is_empty() {

@@ -235,7 +235,8 @@ impl Desired {
     pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Desired, InventoryError> {
         let (tree, problems) = groups::read(sources);
         let broken = !problems.is_empty();
-        let (file, state_home) = (sources.file.clone(), state_home.to_owned());
+        let file = sources.file.clone();
+        let state_home = state_home.to_owned();
         let origin = sources.origin;
         let mut checker = Checker { file, origin, problems, warnings: Vec::new(), state_home };
         checker.check_spelling(&tree);
@@ -320,7 +321,8 @@ impl Checker {
         self.leader_zones(&ours, &nodes);
         let written = sizes.clone().map(|size| size.map(|(size, _)| size));
         let quorums = self.quorums(&nodes, sizes)?;
-        let (file, people) = (self.file.clone(), self.people(&ours));
+        let file = self.file.clone();
+        let people = self.people(&ours);
         let logins = self.logins(&ours, &nodes);
         let specs = self.sidecars(tree, &cluster);
         let sidecars = specs.iter().map(|spec| spec.host.clone()).collect();

@@ -68,7 +68,8 @@ impl Checker {
             return Vec::new();
         };
         // `holders` maps each public key to the first name that uses it.
-        let (mut people, mut holders) = (Vec::new(), BTreeMap::new());
+        let mut people = Vec::new();
+        let mut holders = BTreeMap::new();
         for entry in self.entries((file.clone(), line), PEOPLE, &value) {
             let Some(person) = self.person(&file, entry) else { continue };
             let key = person.bare_key();
@@ -96,13 +97,15 @@ impl Checker {
             self.wrong_type(at, variable, &node.value, "a mapping with rights and key");
             return None;
         };
-        let (mut rights, mut key) = (None, None);
+        let mut rights = None;
+        let mut key = None;
         for Entry { key: part, line, node } in parts {
             let field = match part.as_str() {
                 "rights" => &mut rights,
                 "key" => &mut key,
                 _ => {
-                    let (value, wanted) = (part.clone(), "rights and key, and nothing else");
+                    let value = part.clone();
+                    let wanted = "rights and key, and nothing else";
                     let at = (file.to_owned(), *line);
                     self.problem(at, Fault::Value { variable: variable.clone(), value, wanted });
                     return None;
@@ -120,7 +123,8 @@ impl Checker {
             *field = scalar(node);
         }
         let (Some(rights), Some(key)) = (rights, key) else {
-            let (value, wanted) = ("incomplete".to_owned(), "a mapping with rights and key");
+            let value = "incomplete".to_owned();
+            let wanted = "a mapping with rights and key";
             self.problem(at, Fault::Value { variable, value, wanted });
             return None;
         };

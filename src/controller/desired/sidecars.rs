@@ -136,7 +136,8 @@ impl Checker {
         let settings = settings.unwrap_or_default();
         let binary = self.path(host, "paxos_binary", true).map(|(path, _)| path);
         let rights = self.text(host, RIGHTS).map(|(words, at)| self.rights(at, RIGHTS, words))?;
-        let (name, groups) = (host.name.clone(), host.groups.clone());
+        let name = host.name.clone();
+        let groups = host.groups.clone();
         let host = SidecarHost { name, connection, directory, binary, groups };
 
         Some(SidecarSpec { host, rights, is_open, etcd, unix_group, http, settings })
@@ -250,7 +251,8 @@ fn extra_settings(value: &Value, line: u64) -> Result<BTreeMap<String, String>, 
         (None, Value::Null) => &[],
         (None, _) => return Err(wrong(line, "expected a mapping from settings to values")),
     };
-    let (mut values, mut settings) = (Values::default(), BTreeMap::new());
+    let mut values = Values::default();
+    let mut settings = BTreeMap::new();
     for entry in entries {
         let key = entry.key.escape_debug().to_string();
         let Value::Scalar(scalar) = &entry.node.value else {

@@ -126,7 +126,8 @@ impl Checker {
             } else {
                 continue;
             };
-            let (variable, value) = (LEADER_ZONE.to_owned(), zone.clone());
+            let variable = LEADER_ZONE.to_owned();
+            let value = zone.clone();
             self.problem(
                 (setting.file.clone(), setting.line),
                 Fault::Value { variable, value, wanted },
@@ -146,8 +147,8 @@ impl Checker {
             }
         }
         let listed: Option<u64> = tuning.remove(CONNECTIONS).and_then(|text| text.parse().ok());
-        let (variable, wanted) =
-            ("paxos_connections_max", "a number of connections, 16 to 1000000");
+        let variable = "paxos_connections_max";
+        let wanted = "a number of connections, 16 to 1000000";
         let Some((own, at)) = self.number(host, variable, 16..=1_000_000, wanted) else {
             return (tuning, listed);
         };

@@ -126,7 +126,8 @@ impl Checker {
         let Setting { file, line, value } = &**host.variables.get(variable)?;
         let at = (file.clone(), *line);
         let Value::Scalar(scalar) = value else {
-            let (what, found) = (variable.to_owned(), value.kind());
+            let what = variable.to_owned();
+            let found = value.kind();
             self.problem(at, Fault::Shape { what, found, wanted: "a single value" });
             return None;
         };
@@ -143,7 +144,8 @@ impl Checker {
 /// Returns an error if the value is encrypted, contains a template, or has bytes that could not be
 /// decoded.
 pub(super) fn unusable(variable: &str, scalar: &Scalar) -> Option<Fault> {
-    let (variable, value) = (variable.to_owned(), scalar.text.clone());
+    let variable = variable.to_owned();
+    let value = scalar.text.clone();
     if scalar.form == Form::Vault || value.starts_with(VAULT_MARK) {
         return Some(Fault::Encrypted { variable });
     }

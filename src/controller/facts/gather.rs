@@ -50,7 +50,8 @@ pub(crate) fn gather(
 ) -> Result<Facts, Failure> {
     let removals = omitted::take_removals(cluster, &mut options)?;
     let mut facts = of_nodes(cluster, options)?;
-    let (nodes, members) = (&cluster.topology.nodes, facts.members());
+    let nodes = &cluster.topology.nodes;
+    let members = facts.members();
     let results = in_parallel(nodes, |node| {
         let found = &facts.nodes[&node.name];
         if found.unreachable.is_some() {
@@ -97,7 +98,8 @@ pub(crate) fn gather(
 /// Returns the DNS error if the node has a new address that the controller must connect to
 /// directly, but cannot resolve.
 fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
-    let (address, (sender, response)) = (node.address(), std::sync::mpsc::sync_channel(1));
+    let address = node.address();
+    let (sender, response) = std::sync::mpsc::sync_channel(1);
     let is_known = members.member(&node.name).is_some_and(|member| member.address == address);
     if is_known || node.dials_out() || node.connection.proxy_command().is_some() {
         return None;

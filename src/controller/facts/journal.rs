@@ -110,7 +110,8 @@ impl Journal {
     pub fn step(&mut self, what: &str) -> io::Result<()> {
         self.done()?;
         self.step = Some(Instant::now());
-        let (at, what) = (time(SystemTime::now()), without_private_keys(what).into_owned());
+        let at = time(SystemTime::now());
+        let what = without_private_keys(what).into_owned();
         self.write(&Record::Step { at, what })
     }
 
@@ -125,7 +126,8 @@ impl Journal {
             self.done()?;
         }
         let error = failure.map(|failure| without_private_keys(&failure.message).into_owned());
-        let (at, seconds) = (time(SystemTime::now()), self.begun.elapsed().as_secs_f64());
+        let at = time(SystemTime::now());
+        let seconds = self.begun.elapsed().as_secs_f64();
         self.write(&Record::End { at, seconds, error, interrupted })
     }
 

@@ -127,7 +127,8 @@ mod tests {
         let text = settings_text(&topology, None, &topology.nodes[0]).unwrap();
         let settings = Loaded::parse(text.as_bytes(), &Environment::default()).unwrap().settings;
         let election = settings.election_timeout;
-        let (min, max) = (Duration::from_millis(500), Duration::from_secs(10));
+        let min = Duration::from_millis(500);
+        let max = Duration::from_secs(10);
         assert_eq!((election.min, election.max, &*settings.log_level), (min, max, "off"), "{text}");
         assert_eq!((settings.ssh.logins_max, settings.ssh.send_queue), (300, 64 << 20), "{text}");
     }

@@ -336,7 +336,8 @@ pub(crate) fn inspect(
         let key = there.key.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
         let grant = issued.and_then(|(_, one)| PersonGrant::of(one, &cluster.topology.cluster));
         let files = issued.map(|(keys, _)| sidecar.files(cluster, keys)).transpose()?;
-        let (name, leaves) = (Target::Name(sidecar.key_name()), sidecar.wanted.is_none());
+        let name = Target::Name(sidecar.key_name());
+        let leaves = sidecar.wanted.is_none();
         // For a sidecar that is being removed: whether revoking its name would change the trust
         // bundle.
         let valid = keys

@@ -182,7 +182,8 @@ impl Sidecar {
         let recorded = self.record.as_ref().map(|record| record.owner.clone());
         // The host may hold either the `owner` file for the current keys or the recorded one.
         let owners = keys.map(|keys| self.owner(keys)).into_iter().chain(recorded).collect();
-        let (connection, paths) = (self.connection.clone(), self.paths.clone());
+        let connection = self.connection.clone();
+        let paths = self.paths.clone();
         let call = Call::Sidecar(SidecarCall { connection, paths, owners, action }.into());
         let (paths, what) = call.subject();
         match host.call(call)? {
@@ -213,7 +214,8 @@ impl Sidecar {
         keys: &ClusterKeys,
         change: impl FnOnce(&mut Record),
     ) -> Result<(), Failure> {
-        let (connection, paths) = (self.connection.clone(), self.paths.clone());
+        let connection = self.connection.clone();
+        let paths = self.paths.clone();
         let mut record = match self.record.clone() {
             Some(record) => Record { connection, ..record },
             None => Record {

@@ -144,7 +144,8 @@ impl From<&StatusReport> for KnownMembers {
         let size = |size: u64| u16::try_from(size).unwrap_or(u16::MAX);
         let mut members: Vec<KnownMember> = status.members.iter().map(member).collect();
         members.sort_by_key(|member| member.id);
-        let (phase1, phase2) = (size(status.quorum.phase1), size(status.quorum.phase2));
+        let phase1 = size(status.quorum.phase1);
+        let phase2 = size(status.quorum.phase2);
         KnownMembers { phase1, phase2, members }
     }
 }
@@ -385,7 +386,8 @@ impl ClusterState {
     fn base_members(&self) -> KnownMembers {
         let member = |node: &Founder| {
             let acceptor = self.acceptors().any(|voter| voter.name == node.name);
-            let (proposer, learner) = (node.proposer.is_some(), node.learner);
+            let proposer = node.proposer.is_some();
+            let learner = node.learner;
             KnownMember {
                 id: node.id,
                 name: node.name.clone(),
@@ -458,7 +460,8 @@ impl ClusterState {
         };
         // The proposer IDs are unknown too, so each member's position stands in for its ID.
         let nodes = (0..).zip(members).map(node).collect();
-        let (recoveries, changed) = (Vec::new(), None);
+        let recoveries = Vec::new();
+        let changed = None;
         ClusterState { phase1, phase2, nodes, recoveries, changed, ..self.clone() }
     }
 
@@ -510,7 +513,8 @@ impl ClusterState {
         for node in &self.nodes {
             let proposer = node.proposer.map(ProposerId::new).transpose().map_err(|e| wrong(&e))?;
             let roles = Roles { proposer, acceptor: node.voter()?, learner: node.learner };
-            let (name, address) = (node.name.clone(), node.address.clone());
+            let name = node.name.clone();
+            let address = node.address.clone();
             if members.insert(NodeId(node.id), Member { name, address, roles }).is_some() {
                 return Err(StateError::Genesis(format!("two nodes have id {}", node.id)));
             }

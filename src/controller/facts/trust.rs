@@ -240,7 +240,8 @@ pub(crate) fn compare(
 
 /// Describes the change from the keys `before` to the keys `after` catching up.
 fn describe(before: &ClusterKeys, after: &ClusterKeys) -> Result<Vec<String>, Failure> {
-    let (old, new) = (before.trust_bundle().epoch, after.trust_bundle().epoch);
+    let old = before.trust_bundle().epoch;
+    let new = after.trust_bundle().epoch;
     if !after.needs_merge {
         return Ok(vec![format!(
             "this keys directory catches up from trust bundle {old} to {new}"
@@ -250,7 +251,8 @@ fn describe(before: &ClusterKeys, after: &ClusterKeys) -> Result<Vec<String>, Fa
         "this keys directory and the hosts have different revocations or CAs; trust bundle {new} \
          merges them"
     )];
-    let (now, issued) = (SystemTime::now(), before.issued()?);
+    let now = SystemTime::now();
+    let issued = before.issued()?;
     let known = &before.trust_bundle().revocations;
     let lines = after.trust_bundle().revoked_names().filter(|it| it.is_from_merge());
     for line in lines.filter(|line| !known.contains(&Revocation::Name((*line).clone()))) {

@@ -60,7 +60,8 @@ impl HashedFile {
             return Ok(stamp == self.stamp);
         }
         let file = File::open(&self.path)?;
-        let (mut ours, mut theirs) = (vec![0; CHUNK_BYTES], vec![0; CHUNK_BYTES]);
+        let mut ours = vec![0; CHUNK_BYTES];
+        let mut theirs = vec![0; CHUNK_BYTES];
         for offset in (0..stamp.length).step_by(CHUNK_BYTES) {
             let length = (stamp.length - offset).min(CHUNK_BYTES as u64) as usize;
             file.read_exact_at(&mut ours[..length], offset)?;
@@ -126,7 +127,8 @@ mod tests {
         let later = SystemTime::now() + Duration::from_secs(3600);
         let original = vec![0_u8; 2 * CHUNK_BYTES + 1];
         for position in [0, CHUNK_BYTES - 1, CHUNK_BYTES, 2 * CHUNK_BYTES] {
-            let (folder, checksums) = (tempfile::tempdir().unwrap(), Checksums::new());
+            let folder = tempfile::tempdir().unwrap();
+            let checksums = Checksums::new();
             let check = |name: &str, bytes: &[u8], now: SystemTime| {
                 let path = folder.path().join(name);
                 fs::write(&path, bytes).unwrap();

@@ -34,7 +34,8 @@ impl HostError {
         reason: impl Into<String>,
         hint: impl Into<String>,
     ) -> HostError {
-        let (node, what) = (paths.node.clone(), what.into());
+        let node = paths.node.clone();
+        let what = what.into();
         HostError { node, what, reason: reason.into(), hint: hint.into(), is_disk_full: false }
     }
 }

@@ -27,7 +27,8 @@ type Cache = HashMap<PathBuf, (u64, Option<SystemTime>, BinaryInfo)>;
 pub(crate) fn binary_info(path: &Path) -> io::Result<BinaryInfo> {
     static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
     let metadata = fs::metadata(path)?;
-    let (length, modified) = (metadata.len(), metadata.modified().ok());
+    let length = metadata.len();
+    let modified = metadata.modified().ok();
     let mut cache = CACHE.lock().expect("the lock is not poisoned");
     if let Some((cached_length, cached_time, binary_info)) = cache.get(path)
         && (*cached_length, *cached_time) == (length, modified)

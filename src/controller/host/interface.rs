@@ -116,14 +116,16 @@ impl dyn Host + '_ {
             }
             Ok(checked) => checked.map(|(digest, _version)| digest),
         };
-        let (paths, files) = (paths.clone(), wanted.files.to_vec());
+        let paths = paths.clone();
+        let files = wanted.files.to_vec();
         ask!(self, Call::Find { paths, executable, files }, Answer::Found(found) => *found)
     }
 
     /// Generates the node's key pair unless it exists, and returns the public key in OpenSSH
     /// format. The private key stays on the host.
     pub fn ensure_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
-        let (paths, comment) = (paths.clone(), comment.to_owned());
+        let paths = paths.clone();
+        let comment = comment.to_owned();
         ask!(self, Call::EnsureNodeKey { paths, comment }, Answer::Line(line) => line)
     }
 
@@ -133,7 +135,8 @@ impl dyn Host + '_ {
     /// The node switches to the new key once it has certificates for it. The private key stays on
     /// the host.
     pub fn next_node_key(&self, paths: &NodePaths, comment: &str) -> Result<String, HostError> {
-        let (paths, comment) = (paths.clone(), comment.to_owned());
+        let paths = paths.clone();
+        let comment = comment.to_owned();
         ask!(self, Call::NextNodeKey { paths, comment }, Answer::Line(line) => line)
     }
 
@@ -152,7 +155,9 @@ impl dyn Host + '_ {
         mode: u32,
         bytes: &[u8],
     ) -> Result<(), HostError> {
-        let (paths, name, bytes) = (paths.clone(), name.to_owned(), bytes.to_vec());
+        let paths = paths.clone();
+        let name = name.to_owned();
+        let bytes = bytes.to_vec();
         ask!(self, Call::Receive { paths, name, mode, bytes }, Answer::Done => ())
     }
 
@@ -164,7 +169,8 @@ impl dyn Host + '_ {
         offset: u64,
         bytes: Vec<u8>,
     ) -> Result<(), HostError> {
-        let (paths, name) = (paths.clone(), name.to_owned());
+        let paths = paths.clone();
+        let name = name.to_owned();
         ask!(self, Call::ReceivePart { paths, name, offset, bytes }, Answer::Done => ())
     }
 
@@ -246,7 +252,9 @@ impl dyn Host + '_ {
         cluster: &str,
         callers: &[String],
     ) -> Result<String, HostError> {
-        let (paths, cluster, callers) = (paths.clone(), cluster.to_owned(), callers.to_vec());
+        let paths = paths.clone();
+        let cluster = cluster.to_owned();
+        let callers = callers.to_vec();
         ask!(self, Call::Listen { paths, cluster, callers }, Answer::Line(line) => line)
     }
 
@@ -259,7 +267,8 @@ impl dyn Host + '_ {
     /// Tries to log in from this host to each target in `to`, and returns the results in the same
     /// order. Call `examine` on the host first.
     pub fn dial(&self, paths: &NodePaths, to: &[Dial]) -> Result<Vec<Dialled>, HostError> {
-        let (paths, to) = (paths.clone(), to.to_vec());
+        let paths = paths.clone();
+        let to = to.to_vec();
         ask!(self, Call::Dial { paths, to }, Answer::Dialled(dialled) => dialled)
     }
 }

@@ -120,7 +120,8 @@ struct Process {
 impl Process {
     fn own() -> Option<Process> {
         let pid = std::process::id();
-        let (namespace, boot) = (namespace()?, boot()?);
+        let namespace = namespace()?;
+        let boot = boot()?;
         Some(Process { pid, began: began(pid)?, namespace, boot })
     }
 
@@ -229,7 +230,8 @@ impl HostLock {
         if holder.comes_again
             && let Some(last) = other_run
         {
-            let (who, renewed_seconds) = (last.who.clone(), since_renewal(&file)?.as_secs());
+            let who = last.who.clone();
+            let renewed_seconds = since_renewal(&file)?.as_secs();
             return Ok(Err(Busy { who, renewed_seconds, took_it: true }));
         }
         if let Some(line) = content.line
@@ -239,7 +241,8 @@ impl HostLock {
             && let age = since_renewal(&file)?
             && age < TTL
         {
-            let (who, renewed_seconds) = (line.holder.who, age.as_secs());
+            let who = line.holder.who;
+            let renewed_seconds = age.as_secs();
             return Ok(Err(Busy { who, renewed_seconds, took_it: false }));
         }
         // `force` and `comes_again` apply only to this request, so do not store them.

@@ -20,7 +20,8 @@ pub(crate) async fn run_on_node(
     let stream = async {
         let stream =
             open.ask(command.as_bytes(), limit).await.map_err(|error| error.to_string())?;
-        let (mut input, mut output) = (stream.input, stream.output);
+        let mut input = stream.input;
+        let mut output = stream.output;
         // Ignore the error. If the connection has closed, reading the output below reports it.
         let _gone = input.end().await;
         let mut collected = CommandOutput::default();

@@ -56,8 +56,10 @@ fn parse(mut line: &str) -> Option<PsEntry> {
         line = rest;
         Some(first)
     };
-    let (pid, user) = (field()?.parse().ok()?, field()?.parse().ok()?);
-    let (is_zombie, age) = (field()?.starts_with('Z'), age(field()?)?);
+    let pid = field()?.parse().ok()?;
+    let user = field()?.parse().ok()?;
+    let is_zombie = field()?.starts_with('Z');
+    let age = age(field()?)?;
     (!is_zombie).then(|| PsEntry { pid, user, age, args: args(line.trim_start()) })
 }
 

@@ -63,7 +63,9 @@ impl Remains {
         let learned = recovered.learned.iter();
         held.extend(learned.map(|(slot, entry)| (*slot, known_chosen(*slot, entry.clone()))));
         let last = held.keys().next_back().copied().unwrap_or_default().max(recovered.chosen);
-        let (mut votes, mut left_out, mut space) = (Vec::new(), Vec::new(), VOTES_BYTES_MAX);
+        let mut votes = Vec::new();
+        let mut left_out = Vec::new();
+        let mut space = VOTES_BYTES_MAX;
         for vote in held.values() {
             let bytes = encode_vote(vote);
             match space.checked_sub(bytes.len()) {

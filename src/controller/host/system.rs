@@ -356,7 +356,8 @@ mod tests {
         make_public(&made).unwrap();
         assert_eq!((mode(&made), mode(made.parent().unwrap())), (PUBLIC, PUBLIC));
         let me = fs::metadata(&made).unwrap();
-        let (other, group) = (me.uid() + 1, me.gid() + 1);
+        let other = me.uid() + 1;
+        let group = me.gid() + 1;
         for (before, account, after) in [
             (0o750, Account { user: other, group }, 0o755),
             (0o750, Account { user: other, group: me.gid() }, 0o750),

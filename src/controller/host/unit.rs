@@ -85,9 +85,11 @@ pub fn program_name(cluster: &str) -> String {
 
 /// Returns the text of the template unit.
 pub fn template() -> String {
-    let (corrupt, settings) = (Code::Corrupt.exit(), Code::BadSettings.exit());
+    let corrupt = Code::Corrupt.exit();
+    let settings = Code::BadSettings.exit();
     let start = start_line(&format!("{STATE}/%i"));
-    let (starting, stopping) = (START_TIMEOUT.as_secs(), STOP_TIMEOUT.as_secs());
+    let starting = START_TIMEOUT.as_secs();
+    let stopping = STOP_TIMEOUT.as_secs();
     let wait = RESTART_WAIT.as_secs();
     format!(
         "{MARK}, which writes it anew. What you want otherwise belongs into a drop-in:

@@ -200,7 +200,8 @@ impl Issuer {
 
     /// Returns the key that the operator has supplied as the role's next key, or generates one.
     pub(super) fn create_successor(&self, role: CaRole) -> Result<PublicKey, KeysError> {
-        let (directory, name) = (&self.keys.directory, new_ca_file(role));
+        let directory = &self.keys.directory;
+        let name = new_ca_file(role);
         let comment = certify::ca_comment(role, &self.keys.bundle.cluster);
         let private = directory.join(&name);
         let key = match read_public(directory, &name)? {
@@ -283,7 +284,8 @@ impl Issuer {
         let directory = &self.keys.directory;
         let signer = self.keys.signing_key(role)?;
         let is_signer = |key: &PublicKey| key.key_data() == signer.key_data();
-        let (old, new) = (ca_file(role), new_ca_file(role));
+        let old = ca_file(role);
+        let new = new_ca_file(role);
         let promote = |suffix: &str| {
             let [old, new] = [&old, &new].map(|name| directory.join(format!("{name}{suffix}")));
             fs::rename(&new, old).map_err(KeysError::file("move", &new))
@@ -409,7 +411,8 @@ mod tests {
             let signed = issuer.keys().bundle_file().text;
             roots.map(|root| Bundle::verify(&signed, root).is_ok())
         };
-        let (old, before) = (stages.keys().root().clone(), stages.keys().bundle_file().text);
+        let old = stages.keys().root().clone();
+        let before = stages.keys().bundle_file().text;
         stages.begin_rotation(role).unwrap();
         let new = read_public(folder.path(), "root.new").unwrap().unwrap();
         assert_eq!(stages.keys().root().key_data(), old.key_data());

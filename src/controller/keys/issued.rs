@@ -171,8 +171,8 @@ impl ClusterKeys {
             // Find the bundle entry that revokes the certificate. If the certificate itself was not
             // archived, only the summary from the file `issued` is available.
             let line = if let Some(certificate) = certificates.get(&issued.key_id) {
-                let (mut trusted, ca) =
-                    (self.bundle.ca_keys(issued.role), certificate.signature_key());
+                let mut trusted = self.bundle.ca_keys(issued.role);
+                let ca = certificate.signature_key();
                 issued.is_ca_trusted = Some(trusted.any(|key| key.key_data() == ca));
                 issued.permissions = self.grant_of(certificate).map(|grant| grant.rights);
                 self.revocation(issued.role, certificate)
@@ -243,7 +243,8 @@ impl ClusterKeys {
         let [serial, key_id, key, after, before] = line.split(' ').collect::<Vec<_>>()[..] else {
             return None;
         };
-        let (serial, before): (u64, u64) = (serial.parse().ok()?, before.parse().ok()?);
+        let serial: u64 = serial.parse().ok()?;
+        let before: u64 = before.parse().ok()?;
         let cluster = &self.bundle.cluster;
         let person = key_id.strip_suffix(&format!("@{cluster}/{serial}"));
         // Infer the CA from the form of the key ID.
@@ -581,7 +582,8 @@ mod tests {
         let certificate = folder.path().join("people/operator-cert.pub");
         let one = issuer.revoke(&Target::File(certificate), "", now).unwrap();
         assert!(one.lines()[0].starts_with("serial operator "), "{:?}", one.lines());
-        let (name, permissions) = ("eve".to_owned(), Rights::default());
+        let name = "eve".to_owned();
+        let permissions = Rights::default();
         let grant =
             PersonGrant { name, rights: permissions, source_addresses: None, force_command: None };
         let refused = issuer.issue(&grant, HOUR, Some(&before), now).unwrap_err();
@@ -624,7 +626,8 @@ mod tests {
         let target = Target::Person("alice".to_owned());
         for sequence in 0..16_u32 {
             let (folder, mut issuer, now) = new_keys();
-            let (mut certificates, mut revoked) = (Vec::new(), 0);
+            let mut certificates = Vec::new();
+            let mut revoked = 0;
             for step in 0..4_u32 {
                 if sequence & (1 << step) == 0 {
                     // Simulate another copy of the keys directory: its clock is behind, and the

@@ -139,7 +139,8 @@ impl Issuer {
     /// because another copy of the directory has rotated the root key. Saves that key as
     /// `root.new.pub`, and returns whether it did.
     fn pin_new_root(&self, signed: &str) -> Result<bool, KeysError> {
-        let (directory, new) = (&self.keys.directory, new_ca_file(CaRole::Root));
+        let directory = &self.keys.directory;
+        let new = new_ca_file(CaRole::Root);
         let pinned = [read_public(directory, ROOT)?, read_public(directory, &new)?];
         let signs = |key: &&PublicKey| Bundle::verify(signed, key).is_ok();
         if pinned.iter().flatten().any(|key| signs(&key)) {
@@ -259,7 +260,8 @@ fn init(directory: &Path, cluster: &str, signers: &Signers) -> Result<(), KeysEr
 /// Returns the CA's public key. Generates the key unless its private or public file exists.
 fn ensure_ca(directory: &Path, role: CaRole, cluster: &str) -> Result<PublicKey, KeysError> {
     let name = ca_file(role);
-    let (path, public) = (directory.join(&name), directory.join(format!("{name}.pub")));
+    let path = directory.join(&name);
+    let public = directory.join(format!("{name}.pub"));
     let refused = |reason: String| Err(KeysError::malformed(&public, reason));
     let key = match (is_vacant(&path)?, read_public(directory, &name)?) {
         // The private key file exists.

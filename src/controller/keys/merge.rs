@@ -105,7 +105,8 @@ pub(crate) fn merge(
     let mut epochs = (1..=local.epoch).rev();
     let cas_since = epochs.find(|epoch| !history.revocations.contains_key(epoch)).unwrap_or(1);
     let merge = Merge { local, history, hosts, revoked: revocations.iter().collect(), cas_since };
-    let (mut ca_keys, mut conflict) = (Vec::new(), None);
+    let mut ca_keys = Vec::new();
+    let mut conflict = None;
     for role in CaRole::ALL {
         let chosen = merge.choose(role).unwrap_or_else(|| {
             conflict.get_or_insert(role);
@@ -157,7 +158,9 @@ mod tests {
 
     fn first_bundle() -> Bundle {
         let ca = |role| Ca { role, stage: CaStage::Current, key: new_key() };
-        let (cluster, cluster_id, ca_keys) = ("c".into(), ClusterId(1), CaRole::ALL.map(ca).into());
+        let cluster = "c".into();
+        let cluster_id = ClusterId(1);
+        let ca_keys = CaRole::ALL.map(ca).into();
         Bundle { epoch: 1, cluster, cluster_id, ca_keys, revocations: Vec::new() }
     }
 
@@ -226,7 +229,8 @@ mod tests {
 
     /// Returns three copies that have revoked, issued and sometimes merged, and their certificates.
     fn diverge(random: &mut StdRng) -> (Vec<Directory>, BTreeSet<Issued>) {
-        let (mut copies, mut issued) = (vec![Directory::of(&first_bundle()); 3], BTreeSet::new());
+        let mut copies = vec![Directory::of(&first_bundle()); 3];
+        let mut issued = BTreeSet::new();
         for _ in 0..random.random_range(1..12) {
             let other = copies.choose(random).unwrap().bundle.clone();
             let copy = &mut copies[random.random_range(0..3)];
@@ -287,7 +291,8 @@ mod tests {
     #[test]
     fn a_ca_that_only_the_local_bundle_lists_stays_only_if_this_copy_created_it() {
         let first = first_bundle();
-        let (hosts, mut local) = ([&first], Directory::of(&first));
+        let hosts = [&first];
+        let mut local = Directory::of(&first);
         local.rotate(CaRole::Operator, false);
         let created = &all_cas(&local.bundle) - &all_cas(&first);
         let conflict = merge(&local.bundle, &local.history, &hosts).unwrap_err();
@@ -303,7 +308,8 @@ mod tests {
         let mut merges = 0;
         for seed in 0..SEEDS {
             let random = &mut StdRng::seed_from_u64(seed);
-            let (role, is_released) = (*CaRole::ALL[1..].choose(random).unwrap(), random.random());
+            let role = *CaRole::ALL[1..].choose(random).unwrap();
+            let is_released = random.random();
             let mut timeline = vec![Directory::of(&first_bundle())];
             for _ in 0..random.random_range(1..10) {
                 let mut next = timeline[timeline.len() - 1].clone();

@@ -161,7 +161,8 @@ impl ClusterKeys {
     pub fn open(directory: &Path, cluster: &str) -> Result<Option<ClusterKeys>, KeysError> {
         let Some(keys) = read_keys(directory)? else { return Ok(None) };
         if keys.bundle.cluster != cluster {
-            let (directory, wanted) = (keys.directory, cluster.to_owned());
+            let directory = keys.directory;
+            let wanted = cluster.to_owned();
             let found = keys.bundle.cluster;
             return Err(KeysError::OtherCluster { directory, found, wanted });
         }
@@ -362,7 +363,8 @@ pub(super) mod tests {
     #[test]
     fn keys_are_next_to_the_inventory_folder_or_inside_a_home_directory() {
         let root = tempfile::tempdir().unwrap();
-        let (home, inventory) = (root.path().join("home"), root.path().join("inventory"));
+        let home = root.path().join("home");
+        let inventory = root.path().join("inventory");
         fs::create_dir_all(&home).unwrap();
         fs::create_dir_all(&inventory).unwrap();
         let location = |folder: &Path| directory_for(folder, Some(&home), "c", Path::exists);

@@ -99,7 +99,8 @@ impl ClusterKeys {
             texts.iter().filter_map(|text| Some((*text, self.verify_by(text, roots)?))).collect()
         };
         let listed = self.bundle.roots(&self.root);
-        let (verified, mut roots) = (by(&listed), listed.clone());
+        let verified = by(&listed);
+        let mut roots = listed.clone();
         roots.retain(|root| {
             verified.values().all(|it| it.revokes_key(&fingerprint(root)).is_none())
         });

@@ -226,7 +226,8 @@ impl ClusterKeys {
         installed: &str,
         keeps_others: bool,
     ) -> String {
-        let (now, own): (_, BTreeSet<&str>) = (SystemTime::now(), local.lines().collect());
+        let now = SystemTime::now();
+        let own: BTreeSet<&str> = local.lines().collect();
         let parse = |line: &str| Certificate::from_openssh(line.trim()).ok();
         let others = installed.lines().filter(|line| !own.contains(line)).filter_map(parse);
         let mut others: BTreeMap<_, _> = (others.filter(|it| self.is_trusted(role, it)))
@@ -343,7 +344,8 @@ impl Issuer {
             if only.is_some_and(|only| only != role) {
                 continue;
             }
-            let (signer, serial) = (self.ca(role)?, new_serial());
+            let signer = self.ca(role)?;
+            let serial = new_serial();
             let certificate = match role {
                 CaRole::Host => {
                     certify::host_certificate(&signer, &subject, name, cluster, serial, valid)?

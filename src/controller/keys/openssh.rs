@@ -203,7 +203,8 @@ impl SshTarget {
     /// Returns the ssh_config options for connecting to this node.
     fn options(&self, cluster: &str) -> Result<String, KeysError> {
         let SshTarget { name, host, port, proxy_command } = self;
-        let (alias, host) = (identity::host_principal(name, cluster), ADDRESS.word(host)?);
+        let alias = identity::host_principal(name, cluster);
+        let host = ADDRESS.word(host)?;
         let limit = if proxy_command.is_some() { PROXY_TIMEOUT_S } else { CONNECT_TIMEOUT_S };
         let mut options = format!(
             "  HostName {host}\n  Port {port}\n  HostKeyAlias {alias}\n  ConnectTimeout {limit}\n"

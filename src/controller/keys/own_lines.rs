@@ -67,7 +67,8 @@ mod tests {
     #[test]
     fn a_line_that_is_added_anywhere_is_either_kept_or_announced_and_saved() {
         const OWN: &str = "RevokedHostKeys revoked";
-        let (old, new) = ("Host a\n  Port 1\n", "Host a\n  Port 2\n");
+        let old = "Host a\n  Port 1\n";
+        let new = "Host a\n  Port 2\n";
         for (file, kept) in [(format!("{INVITATION}{}", with_marker(old)), 3), (old.into(), 0)] {
             for at in 0..=file.lines().count() {
                 let folder = tempfile::tempdir().unwrap();

@@ -181,7 +181,8 @@ impl Issuer {
     ) -> Result<bool, KeysError> {
         let is_due = !self.keys.operator_has_left(now, left)?;
         if is_due {
-            let (name, permissions) = (OPERATOR.to_owned(), Rights::all());
+            let name = OPERATOR.to_owned();
+            let permissions = Rights::all();
             let grant = PersonGrant {
                 name,
                 rights: permissions,
@@ -241,7 +242,8 @@ impl Issuer {
         let signed =
             self.sign_person(bundle, grant, &subject, Validity::starting(now, lifetime))?;
         let certificate = self.keys.person_path(name, CERTIFICATE);
-        let (serial, key_id) = (signed.serial(), signed.key_id().to_owned());
+        let serial = signed.serial();
+        let key_id = signed.key_id().to_owned();
         Ok(IssuedPerson { serial, key_id, key, certificate, valid_before: now + lifetime })
     }
 
@@ -253,8 +255,10 @@ impl Issuer {
         subject: &PublicKey,
         validity: Validity,
     ) -> Result<Certificate, KeysError> {
-        let (name, cluster) = (&grant.name, &self.keys.bundle.cluster);
-        let (signer, serial) = (self.ca(CaRole::Operator)?, new_serial());
+        let name = &grant.name;
+        let cluster = &self.keys.bundle.cluster;
+        let signer = self.ca(CaRole::Operator)?;
+        let serial = new_serial();
         let stamps = bundle.revocation_stamps(name);
         let signed = certify::person_certificate_after(
             stamps, &signer, subject, grant, cluster, serial, validity,

@@ -131,7 +131,8 @@ impl Signers {
         match locked? {
             Some(file) => Ok(CaKey::Here(Box::new(self.unlock(&file, &agent, UNLOCK)?.0))),
             None => {
-                let (print, paths) = (certify::print(wanted), self.paths(role).to_vec());
+                let print = certify::print(wanted);
+                let paths = self.paths(role).to_vec();
                 Err(KeysError::NoSigner { role, print, paths, agent })
             }
         }

@@ -325,7 +325,8 @@ pub(crate) fn from_backup_hint(cluster: &str, can_save: bool) -> String {
 }
 
 fn describe_new_nodes(members: &[String]) -> (String, String) {
-    let (names, list) = (members.join(", "), members.join(","));
+    let names = members.join(", ");
+    let list = members.join(",");
     let message = format!(
         "the inventory has none of the cluster's members ({names}), so no node can add the others"
     );
@@ -381,12 +382,15 @@ impl fmt::Display for Blocker {
 
 /// Returns the problem that prevents deploying `node`, if any.
 pub(crate) fn blocker(node: &NodeSpec, found: &NodeFacts, facts: &Facts) -> Option<Blocker> {
-    let (name, state) = (node.name.clone(), facts.state.as_ref());
+    let name = node.name.clone();
+    let state = facts.state.as_ref();
     if let Some(recovery) = state.and_then(|state| state.lost(&node.name)) {
         return Some(Blocker::GivenUp { node: name, at: recovery.at.clone() });
     }
     if let Some((why, hint)) = &found.unreachable {
-        let (why, hint, formed) = (why.clone(), hint.clone(), state.is_some());
+        let why = why.clone();
+        let hint = hint.clone();
+        let formed = state.is_some();
         return Some(Blocker::OutOfReach { node: name, why, hint, formed });
     }
     if let Some(failure) = facts.catch_up.as_ref().and_then(|it| it.strangers.get(&node.name)) {

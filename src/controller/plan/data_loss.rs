@@ -23,7 +23,8 @@ fn log_in_memory((node, found): Node<'_>) -> Option<Failure> {
     if !found.would_log_in_memory || !node.needs_disk() {
         return None;
     }
-    let (name, path) = (&node.name, node.data_dir.display());
+    let name = &node.name;
+    let path = node.data_dir.display();
     let message = format!("{path} on the host of {name} is in memory, so a reboot deletes its log");
     let hint = format!("give {name} a paxos_data_dir on a local disk");
     Some(Failure::new(Code::BadSettings, message, hint))

@@ -108,12 +108,14 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         |node: &&NodeSpec| !facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
     let (there, to_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
         nodes.iter().copied().partition(is_there);
-    let (mut more, mut fewer) = (moves(&there, facts, &now), Vec::new());
+    let mut more = moves(&there, facts, &now);
+    let mut fewer = Vec::new();
     if !is_short {
         fewer = demotions_out_of_reach(topology, facts, &now);
     }
     for node in &nodes {
-        let (name, wanted) = (node.name.as_str(), node.role_set());
+        let name = node.name.as_str();
+        let wanted = node.role_set();
         let found = facts.nodes.get(name).cloned().unwrap_or_default();
         let is_replaced = facts.options.replace.contains(&node.name);
         let member = now.member(name);
@@ -194,7 +196,8 @@ fn waits_for_voter<'a>(
 fn demotions_out_of_reach(topology: &Topology, facts: &Facts, now: &Membership) -> Vec<Step> {
     let step = |node: &NodeSpec| {
         let is_lost = facts.nodes.get(&node.name).is_some_and(|n| n.unreachable.is_some());
-        let (has, wanted) = (now.member(&node.name)?.role_set(), node.role_set());
+        let has = now.member(&node.name)?.role_set();
+        let wanted = node.role_set();
         let has_more = has != wanted && has.with(wanted) == has;
         (is_lost && has_more).then(|| Step::of(Action::SetRoles(wanted), &node.name))
     };
@@ -433,7 +436,8 @@ mod tests {
 
         let mut topology = some_nodes(4, "");
         topology.nodes.remove(2);
-        let (why, hint) = ("down".to_owned(), "start it".to_owned());
+        let why = "down".to_owned();
+        let hint = "start it".to_owned();
         let n4 = || "n4".to_owned();
         let table = [
             (

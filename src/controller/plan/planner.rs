@@ -21,7 +21,8 @@ use std::collections::BTreeMap;
 
 /// Plans a whole deployment, including permissions and sidecars.
 pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
-    let (mut faults, mut access) = (Vec::new(), BTreeMap::new());
+    let mut faults = Vec::new();
+    let mut access = BTreeMap::new();
     let lists = access::of_cluster(desired, facts, &mut faults);
     let mut skipped = Vec::from_iter(faults.drain(..).map(|fault| Blocker::Skipped(None, fault)));
     for (name, found) in &facts.nodes {
@@ -79,7 +80,8 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     let mut plan = Plan { notes: topology.warnings.clone(), ..Plan::default() };
     let nothing = NodeFacts::default();
     // `logs` lists the nodes that have a write-ahead log or are running.
-    let (mut usable, mut logs) = (Vec::new(), Vec::new());
+    let mut usable = Vec::new();
+    let mut logs = Vec::new();
     let members = facts.members();
     plan.blockers.extend(facts.elsewhere.iter().cloned().map(Blocker::Elsewhere));
     for node in &topology.nodes {
@@ -298,7 +300,8 @@ pub(crate) mod tests {
     fn a_blocker_of_one_node_does_not_stop_the_others() {
         type Change = fn(&mut NodeFacts);
         let n2 = || "n2".to_owned();
-        let (why, hint) = ("down".to_owned(), "start it".to_owned());
+        let why = "down".to_owned();
+        let hint = "start it".to_owned();
         let table: [(Change, Blocker); 3] = [
             (
                 |n2| n2.unreachable = Some(("down".to_owned(), "start it".to_owned())),
@@ -471,7 +474,8 @@ pub(crate) mod tests {
             });
             let plan = plan_nodes(&three_nodes(), &facts);
             assert_eq!((plan.steps.len(), plan.blockers.len()), (0, 1));
-            let (text, hint) = (plan.blockers[0].to_string(), plan.blockers[0].hint());
+            let text = plan.blockers[0].to_string();
+            let hint = plan.blockers[0].hint();
             assert_eq!(text, "the logs of all nodes are gone (n1, n2, n3)");
             assert!(!hint.contains("works without"), "{hint}");
             assert_eq!(hint.contains("in memory only"), running.is_some(), "{hint}");

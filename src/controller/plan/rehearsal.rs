@@ -26,7 +26,8 @@ pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &m
     // The saved names apply only if the membership has not changed since they were saved.
     let last_removed = facts.state.iter().filter(|state| Membership::from(*state) == members);
     let last_removed = last_removed.flat_map(|state| state.last_removed.clone()).collect();
-    let (leader, voteless) = (facts.leader.clone(), facts.voteless.iter().cloned().collect());
+    let leader = facts.leader.clone();
+    let voteless = facts.voteless.iter().cloned().collect();
     let mut model =
         SimulatedCluster { down: down(facts, plan), voteless, members, leader, last_removed };
     let mut checked = plan.steps.iter().filter(|step| !force || step.action != Action::Restart);
@@ -136,7 +137,8 @@ impl SimulatedCluster {
             }
             Action::AddMember => {
                 self.may_add(topology.node(&name))?;
-                let (address, roles) = (String::new(), Vec::new());
+                let address = String::new();
+                let roles = Vec::new();
                 self.members.members.push(MemberRoles { name, address, roles });
             }
             Action::Move(address) => {
@@ -293,7 +295,8 @@ mod tests {
     /// down, counted from the end of the node list.
     fn take(topology: &Topology, down: usize, action: Action, node: &str) -> Result<(), Failure> {
         let down = topology.nodes.iter().rev().take(down).map(|it| it.name.clone()).collect();
-        let (members, leader) = (Membership::from(topology), Some("n1".to_owned()));
+        let members = Membership::from(topology);
+        let leader = Some("n1".to_owned());
         let mut model = SimulatedCluster {
             members,
             leader,
@@ -327,7 +330,8 @@ mod tests {
     #[test]
     fn an_acceptor_without_a_vote_cannot_readmit_another() {
         let topology = some_nodes(3, "");
-        let (members, voteless) = (Membership::from(&topology), ["n3".to_owned()].into());
+        let members = Membership::from(&topology);
+        let voteless = ["n3".to_owned()].into();
         let (leader, down, last_removed) = Default::default();
         let mut model = SimulatedCluster { members, leader, down, voteless, last_removed };
         let mut take = |action, node| model.apply(&topology, &Step::of(action, node));

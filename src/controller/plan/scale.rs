@@ -58,7 +58,8 @@ pub(crate) fn scaled<'i>(topology: &'i Topology, facts: &Facts) -> Cow<'i, Topol
         (node.proposer, node.acceptor) = (None, false);
     }
     scaled.quorums = quorums(voting.len(), topology);
-    let (voters, nodes) = (voting.len(), topology.nodes.len());
+    let voters = voting.len();
+    let nodes = topology.nodes.len();
     if voters < nodes {
         let note = ctl_hint!("{voters} of {nodes} nodes vote; to change that: {}", "scale {nodes}");
         scaled.warnings.push(note);
@@ -75,7 +76,8 @@ fn quorums(voters: usize, topology: &Topology) -> QuorumSystem {
         written.and_then(|size| u16::try_from(size).ok()).unwrap_or(usual as u16)
     };
     let [phase1, phase2] = topology.sizes;
-    let (phase1, phase2) = (size(phase1, majority.phase1()), size(phase2, majority.phase2()));
+    let phase1 = size(phase1, majority.phase1());
+    let phase2 = size(phase2, majority.phase2());
     QuorumSystem::flexible(voters, phase1, phase2).unwrap_or(majority)
 }
 

@@ -36,7 +36,8 @@ pub(super) fn changed_settings(steps: &[Step], facts: &Facts) -> BTreeMap<String
 }
 
 fn of_sidecar(found: &SidecarState, setup: &Setup) -> Option<Vec<Change>> {
-    let (mut before, mut after) = (parse(found.settings.as_ref()?), parse(&setup.settings));
+    let mut before = parse(found.settings.as_ref()?);
+    let mut after = parse(&setup.settings);
     if let Some(sources) = &found.sources {
         add_sources(&mut before, found.users.as_deref(), sources);
         add_sources(&mut after, setup.users.as_deref(), &setup.copies);

@@ -96,7 +96,8 @@ fn deploy(
     facts: &Facts,
     plan: &mut Plan,
 ) -> Result<(), Failure> {
-    let (name, paths) = (one.sidecar.name(), &one.sidecar.paths);
+    let name = one.sidecar.name();
+    let paths = &one.sidecar.paths;
     let refused = |why: &str| Err(must_be_reinstalled(one, why));
     if spec.host.directory != paths.directory {
         let directory = paths.settings_directory();
@@ -106,7 +107,8 @@ fn deploy(
     if one.has_lost_access {
         return refused("its certificate is revoked");
     }
-    let (setup, rights) = (setup(paths, spec), &spec.rights);
+    let setup = setup(paths, spec);
+    let rights = &spec.rights;
     // After an error such as an invalid TLS file, the sidecar is not restarted. The error is only
     // returned at the end, so that the plan still revokes the access of users who were removed from
     // the inventory.
@@ -171,7 +173,8 @@ fn changed_trust_files(found: &SidecarState) -> impl Iterator<Item = Change> {
 /// Returns a note that tells the operator whether changing the sidecar's Unix group replaces its
 /// access token. Returns `None` if the installed `settings` use no token.
 fn token_note(one: &SidecarFacts, settings: &str) -> Option<String> {
-    let (name, file) = (one.sidecar.name(), PortSettings::parse(settings).token_file?);
+    let name = one.sidecar.name();
+    let file = PortSettings::parse(settings).token_file?;
     let is_replaced = one.sidecar.paths.file(TOKEN).to_str() == Some(&file);
     Some(if is_replaced {
         format!(
@@ -194,7 +197,8 @@ fn parse(users: &Option<String>) -> BTreeMap<String, Map<String, Value>> {
 /// inventory's list, `wanted`. Each user gets the permissions from the inventory, but keeps the
 /// installed password.
 fn remaining(installed: &Option<String>, wanted: &Option<String>) -> Option<String> {
-    let (mut users, wanted) = (parse(installed), parse(&wanted.clone().or(installed.clone())));
+    let mut users = parse(installed);
+    let wanted = parse(&wanted.clone().or(installed.clone()));
     users.retain(|name, _| wanted.contains_key(name));
     for (name, user) in &mut users {
         user.insert("rights".to_owned(), wanted[name]["rights"].clone());

@@ -108,7 +108,8 @@ fn sources<'a>(
     let responses = client.query(&all, QUERY_TIMEOUT);
     // Prefer followers. With local consistency, prefer the most up-to-date node instead.
     let rank = |status: &StatusReport| {
-        let (leads, behind) = (u64::from(status.state == "leader"), u64::MAX - status.applied_slot);
+        let leads = u64::from(status.state == "leader");
+        let behind = u64::MAX - status.applied_slot;
         if consistency == Consistency::Local { (behind, leads) } else { (leads, behind) }
     };
     let keeps_store = |status: &StatusReport| status.roles.iter().any(|role| role == "learner");
@@ -155,7 +156,8 @@ async fn copy(
         }
         other => broken(other.to_string()),
     })?;
-    let (mut input, mut output) = (stream.input, stream.output);
+    let mut input = stream.input;
+    let mut output = stream.output;
     // If the connection is already closed, the read below reports it.
     let _gone = input.end().await;
     let mut stderr = Vec::new();

@@ -161,7 +161,8 @@ fn destroy_removes_what_was_made_and_tells_what_it_left() {
         if forged {
             fs::write(cluster.keys_dir.join("bundle"), "no bundle").unwrap();
         }
-        let (thesis, link) = (cluster.keys_dir.join("thesis"), cluster.keys_dir.join("nodes/link"));
+        let thesis = cluster.keys_dir.join("thesis");
+        let link = cluster.keys_dir.join("nodes/link");
         fs::create_dir(&thesis).unwrap();
         fs::write(thesis.join("chapter"), "1").unwrap();
         std::os::unix::fs::symlink(&thesis, &link).unwrap();
@@ -282,7 +283,8 @@ fn a_lost_key_changes_all_nodes_but_a_lost_log_only_its_own() {
     }
     for node in &cluster.topology.nodes {
         for file in issuer.keys().credentials(&node.name).unwrap() {
-            let (name, text) = (format!("keys/{}", file.name), file.text.as_bytes());
+            let name = format!("keys/{}", file.name);
+            let text = file.text.as_bytes();
             cluster.host.receive(&NodePaths::of(node), &name, file.mode, text).unwrap();
         }
         cluster.host.receive(&NodePaths::of(node), "keys/people", 0o644, b"").unwrap();

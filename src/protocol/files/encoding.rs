@@ -221,7 +221,8 @@ mod tests {
             assert_eq!(decode_secret(&file).unwrap(), TEXT.trim().as_bytes(), "{file:02X?}");
             // The result does not depend on how the input is split.
             for size in 1..5 {
-                let (mut decoder, mut text) = (Decoder::default(), Vec::new());
+                let mut decoder = Decoder::default();
+                let mut text = Vec::new();
                 file.chunks(size).for_each(|chunk| decoder.push(chunk, &mut text));
                 decoder.end(&mut text);
                 assert_eq!(text, TEXT.as_bytes(), "{size} of {file:02X?}");

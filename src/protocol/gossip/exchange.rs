@@ -357,7 +357,8 @@ mod tests {
     }
 
     fn report(health: Health, applied: Option<u64>) -> Report {
-        let (address, program) = ("h:7022".to_owned(), "0.1.0".to_owned());
+        let address = "h:7022".to_owned();
+        let program = "0.1.0".to_owned();
         Report { health, address, program, applied: applied.map(Slot) }
     }
 
@@ -367,7 +368,8 @@ mod tests {
         one.partners = Partners::new(1);
         one.partners.add(two.id);
         one.partners.next(one.now).unwrap();
-        let (mut here, mut there) = (two, one);
+        let mut here = two;
+        let mut there = one;
         let mut next = Some(digest);
         while let Some(message) = next {
             next = here.step(there.id, message);
@@ -382,7 +384,8 @@ mod tests {
 
     #[test]
     fn both_nodes_of_an_exchange_learn_what_they_lack() {
-        let (mut one, mut two) = (node(4, 10), node(5, 20));
+        let mut one = node(4, 10);
+        let mut two = node(5, 20);
         one.report(report(Health::Healthy, None));
         two.report(report(Health::Healthy, Some(7)));
         exchange(&mut one, &mut two);
@@ -420,7 +423,8 @@ mod tests {
 
     #[test]
     fn a_restarted_node_overrides_its_records_whatever_its_clock_says() {
-        let (mut first, mut other) = (node(4, 500), node(5, 1));
+        let mut first = node(4, 500);
+        let mut other = node(5, 1);
         first.report(report(Health::Healthy, None));
         exchange(&mut first, &mut other);
         for started in [600, 30] {
@@ -435,7 +439,8 @@ mod tests {
 
     #[test]
     fn records_of_strangers_voters_and_removed_nodes_are_not_kept() {
-        let (mut one, mut two) = (node(4, 1), node(5, 1));
+        let mut one = node(4, 1);
+        let mut two = node(5, 1);
         let record = |id| {
             let stamp = Stamp { incarnation: 1, version: 1 };
             let report = report(Health::Healthy, None);
@@ -459,7 +464,9 @@ mod tests {
 
     #[test]
     fn a_silent_node_becomes_suspect_and_then_unknown() {
-        let (mut one, mut two, mut three) = (node(4, 1), node(5, 1), node(6, 1));
+        let mut one = node(4, 1);
+        let mut two = node(5, 1);
+        let mut three = node(6, 1);
         two.report(report(Health::Healthy, None));
         exchange(&mut one, &mut two);
         exchange(&mut one, &mut three);

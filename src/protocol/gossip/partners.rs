@@ -49,7 +49,8 @@ pub(super) struct Partners {
 
 impl Partners {
     pub(super) fn new(seed: u64) -> Partners {
-        let (candidates, chosen) = (BTreeMap::new(), VecDeque::new());
+        let candidates = BTreeMap::new();
+        let chosen = VecDeque::new();
         Partners { jitter: Jitter::new(seed), candidates, current: chosen, failures: 0 }
     }
 

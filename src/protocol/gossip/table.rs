@@ -117,7 +117,8 @@ impl Table {
         records_max: usize,
         wanted: impl Fn(usize) -> bool,
     ) -> Buckets {
-        let (mut some, mut records) = (Buckets::default(), 0);
+        let mut some = Buckets::default();
+        let mut records = 0;
         for bucket in (first..first + BUCKETS).map(|bucket| bucket % BUCKETS) {
             let more = self.buckets[bucket].records.len();
             if !wanted(bucket) || (records > 0 && records + more > records_max) {
@@ -145,7 +146,8 @@ mod tests {
     use crate::gossip::record::{Health, Report};
 
     fn record(id: u64, version: u64) -> Arc<Record> {
-        let (address, program) = (String::new(), String::new());
+        let address = String::new();
+        let program = String::new();
         let report = Report { health: Health::Healthy, address, program, applied: None };
         Arc::new(Record { id: NodeId(id), stamp: Stamp { incarnation: 1, version }, report })
     }
@@ -159,7 +161,8 @@ mod tests {
 
     #[test]
     fn equal_tables_have_equal_digests_whatever_their_history() {
-        let (mut one, mut two) = (Table::default(), Table::default());
+        let mut one = Table::default();
+        let mut two = Table::default();
         for id in 1..200 {
             one.learn(record(id, 1), 5);
             one.learn(record(id, 2), 5);

@@ -89,7 +89,8 @@ impl LookupCache {
             names.extract_if(.., |_, name| name.running.is_none()).next();
         }
         let (done, running) = watch::channel(None);
-        let (cache, name) = (self.clone(), host.to_owned());
+        let cache = self.clone();
+        let name = host.to_owned();
         // Do not use `spawn_blocking`: a slow lookup would then delay the shutdown of the runtime.
         std::thread::Builder::new().name("look-up".into()).spawn(move || {
             let outcome = (cache.resolve)(&name).map_err(Arc::new);

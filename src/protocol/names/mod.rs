@@ -153,7 +153,8 @@ fn start_getent(host: &str) -> io::Result<Option<Child>> {
 
 /// Returns the addresses that `getent` prints. Kills the process if it takes longer than `limit`.
 fn read_getent(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
-    let (output, (done, read)) = (getent.stdout.take(), sync_channel(1));
+    let output = getent.stdout.take();
+    let (done, read) = sync_channel(1);
     let reader = std::thread::Builder::new().name("getent".into()).spawn(move || {
         let mut text = Vec::new();
         let read = output.map(|out| out.take(OUTPUT_BYTES_MAX).read_to_end(&mut text));

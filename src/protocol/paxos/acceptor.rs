@@ -67,7 +67,8 @@ impl<V: Value> Acceptor<V> {
     pub(super) fn new(generation: VoterGeneration, recovered: &Recovered<V>) -> Acceptor<V> {
         let votes = SlotMap::from(recovered.votes.clone());
         let vote_bytes = votes.values().map(|vote| vote.entry.weight()).sum();
-        let (since, promised) = (LogPosition(0), recovered.promised);
+        let since = LogPosition(0);
+        let promised = recovered.promised;
         Acceptor { generation, since, promised, votes, vote_bytes }
     }
 

@@ -353,9 +353,11 @@ impl<V: Value> Replica<V> {
         if first.0 == 0 {
             return Err(Offence::Malformed);
         }
-        let (chosen, truncation_point) = (self.learner.chosen(), self.truncation_point);
+        let chosen = self.learner.chosen();
+        let truncation_point = self.truncation_point;
         if first < truncation_point {
-            let (entries, more) = (Vec::new(), false);
+            let entries = Vec::new();
+            let more = false;
             let gone = Statement::Fetched { first, entries, chosen, truncation_point, more };
             self.outbox(effects).send(from, gone);
             return Ok(());

@@ -295,7 +295,8 @@ impl Configurations {
         governing: impl IntoIterator<Item = (Slot, Configuration)>,
     ) -> Configurations {
         let by_first_slot = governing.into_iter().collect();
-        let (participants, clients) = (BTreeSet::new(), BTreeSet::new());
+        let participants = BTreeSet::new();
+        let clients = BTreeSet::new();
         let mut known = Configurations { window, by_first_slot, participants, clients };
         known.list_members();
         known

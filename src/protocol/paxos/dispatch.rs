@@ -357,7 +357,8 @@ impl<V: Value> Replica<V> {
                 && from != self.id
                 && self.high_latency
             {
-                let (voter, slots) = ((self.id, acceptor.generation()), (first, Slot(last)));
+                let voter = (self.id, acceptor.generation());
+                let slots = (first, Slot(last));
                 self.learner.on_votes(voter, ballot, slots, &self.configurations);
             }
             if !accepted && acceptor.promised() > ballot {

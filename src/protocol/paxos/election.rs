@@ -276,7 +276,8 @@ impl Election {
     /// This node campaigns if a quorum responds.
     pub(super) fn take_over(&mut self) -> u64 {
         let round = self.next_round();
-        let (left, reached) = (self.timing.request, BTreeSet::new());
+        let left = self.timing.request;
+        let reached = BTreeSet::new();
         self.taking_over = Some(TakingOver { round, left, reached });
         round
     }

@@ -326,7 +326,8 @@ impl<V: Value> Proposer<V> {
         if leading.transfer.is_some() {
             return false;
         }
-        let (left, round) = (timing.election, leading.round + 1);
+        let left = timing.election;
+        let round = leading.round + 1;
         leading.transfer = Some(Transfer {
             to,
             left,

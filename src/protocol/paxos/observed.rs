@@ -46,7 +46,8 @@ impl<V: Value> Replica<V> {
     /// links, where messages are not delayed by queueing. Until the driver has reported these
     /// values, returns the regular timeouts.
     pub(super) fn idle_waits(&self) -> IdleWaits {
-        let (election, hung) = (self.election.timing().election, self.stalled_max);
+        let election = self.election.timing().election;
+        let hung = self.stalled_max;
         self.lanes.idle_waits.unwrap_or(IdleWaits { election, hung })
     }
 

@@ -138,7 +138,8 @@ mod tests {
                 0..100,
             ),
         ) {
-            let (mut map, mut tree) = (SlotMap::new(), BTreeMap::new());
+            let mut map = SlotMap::new();
+            let mut tree = BTreeMap::new();
             for (value, (step, slot)) in steps.into_iter().enumerate() {
                 let slot = Slot(slot);
                 prop_assert_eq!(map.get(slot), tree.get(&slot));

@@ -29,7 +29,8 @@ impl Moment {
 
     /// Returns the elapsed time according to the clock that has advanced the most.
     pub(crate) fn elapsed(self) -> Duration {
-        let ([raw, boot], [raw_now, boot_now]) = (self.0, Moment::now().0);
+        let [raw, boot] = self.0;
+        let [raw_now, boot_now] = Moment::now().0;
         raw_now.saturating_sub(raw).max(boot_now.saturating_sub(boot))
     }
 
@@ -45,7 +46,8 @@ impl Moment {
 
     /// Returns the time until either clock reaches this moment.
     pub fn left(self) -> Duration {
-        let ([raw, boot], [raw_now, boot_now]) = (self.0, Moment::now().0);
+        let [raw, boot] = self.0;
+        let [raw_now, boot_now] = Moment::now().0;
         raw.saturating_sub(raw_now).min(boot.saturating_sub(boot_now))
     }
 

@@ -131,7 +131,8 @@ async fn dispatch(
     style: Style,
     console: &dyn Console,
 ) -> Result<u8, Failure> {
-    let (interrupted, mut exit) = (Ok(Code::Interrupted.exit()), 0);
+    let interrupted = Ok(Code::Interrupted.exit());
+    let mut exit = 0;
     let running = async {
         let shown = match recipe {
             Recipe::Watch(plan) => return watch(cluster, plan, style, console).await,
@@ -256,7 +257,8 @@ async fn watch(
     console: &dyn Console,
 ) -> Result<(), Failure> {
     let mut watching = Watching::open(cluster, plan).await?;
-    let (mut left, mut is_initial) = (plan.limit.unwrap_or(u64::MAX), plan.initial);
+    let mut left = plan.limit.unwrap_or(u64::MAX);
+    let mut is_initial = plan.initial;
     // Include the cluster ID in the first line. A client that later resumes the watch can compare
     // IDs to detect that the cluster was replaced, for example by a restore.
     let mut cluster_id =
@@ -361,7 +363,8 @@ async fn observe(
     style: Style,
     console: &dyn Console,
 ) -> Result<(), Failure> {
-    let (mut observer, mut left) = (Observer::new(name.clone()), limit.unwrap_or(u64::MAX));
+    let mut observer = Observer::new(name.clone());
+    let mut left = limit.unwrap_or(u64::MAX);
     let mut outage = None;
     // The name and the fields of the latest event. An outage is reported by repeating that event.
     let mut latest: Option<(&str, Fields)> = None;

@@ -34,7 +34,8 @@ pub struct Listing {
 
 impl Listing {
     pub fn new(HistoryPlan { query, limit }: &HistoryPlan) -> Listing {
-        let (is_anchored, left) = (query.from.is_some(), limit.unwrap_or(u64::MAX));
+        let is_anchored = query.from.is_some();
+        let left = limit.unwrap_or(u64::MAX);
         Listing { query: Some(query.clone()), is_anchored, left, first: None, more: false }
     }
 
@@ -65,7 +66,8 @@ pub(super) async fn print(
     style: Style,
     console: &dyn Console,
 ) -> Result<(), Failure> {
-    let (mut listing, has_values) = (Listing::new(plan), plan.query.values);
+    let mut listing = Listing::new(plan);
+    let has_values = plan.query.values;
     let mut table = (style == Style::Lines(Format::Table)).then(|| HistoryTable::new(has_values));
     loop {
         let (mut page, is_last) = listing.next(cluster).await?;

@@ -56,7 +56,8 @@ impl HeldLease {
         ttl_seconds: u64,
         note: &str,
     ) -> Result<HeldLease, Failure> {
-        let (id, note) = (Some(random_id()), note.to_owned());
+        let id = Some(random_id());
+        let note = note.to_owned();
         HeldLease::begin(cluster, Request::GrantLease { id, ttl_seconds, note }).await
     }
 
@@ -235,8 +236,8 @@ mod tests {
     #[tokio::test]
     async fn a_renewal_may_take_all_the_time_that_its_holder_has() {
         let sent = watch::Sender::new(Moment::now());
-        let (lease, cluster) =
-            (HeldLease { id: LeaseId(1), ttl_seconds: 2, sent }, Deadline(Mutex::default()));
+        let lease = HeldLease { id: LeaseId(1), ttl_seconds: 2, sent };
+        let cluster = Deadline(Mutex::default());
         lease.renew(&cluster).await;
         // A `Moment` holds the readings of two system clocks. Allow for a small drift between them.
         let deadline = cluster.0.into_inner().unwrap().unwrap().plus(Duration::from_millis(50));

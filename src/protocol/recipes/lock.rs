@@ -323,7 +323,8 @@ impl QueueEntry {
     /// Returns the error for a request that ends because of `cause`, while the contender's key may
     /// be in the queue.
     pub fn left_in_queue(&self, cause: &Failure) -> Failure {
-        let (key, lease) = (printable(self.key()), self.lease);
+        let key = printable(self.key());
+        let lease = self.lease;
         let message = format!(
             "the lock request failed, but its key \"{key}\" may still be in the queue and get the \
              lock: {}",
@@ -539,7 +540,8 @@ mod tests {
     }
 
     fn contender(nth: u64) -> Item {
-        let (key, value) = (format!("job/{nth:x}").into(), "2".into());
+        let key = format!("job/{nth:x}").into();
+        let value = "2".into();
         let lease = Some(LeaseId(nth.cast_signed()));
         Item { key, value, revision: nth, create_revision: nth, version: 1, lease }
     }
@@ -590,7 +592,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_observer_reads_the_queue_only_when_the_leader_changes() {
-        let (queue, mut observer) = (Queue::of(&[1]), Observer::new("job".into()));
+        let queue = Queue::of(&[1]);
+        let mut observer = Observer::new("job".into());
         while observer.next(&queue).now_or_never().is_some() {}
         assert_eq!(queue.reads.into_inner(), 2);
     }

@@ -20,7 +20,8 @@ pub(super) async fn prune(
     is_confirmed: bool,
 ) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);
-    let (mut count, mut after) = (0, None);
+    let mut count = 0;
+    let mut after = None;
     loop {
         let request = Request::FindLeases(Box::new(filter.clone()), after);
         let response = cluster.send(request, cluster.timeout());

@@ -147,7 +147,8 @@ pub async fn explained(cluster: &dyn KvClient, plan: &LockPlan, mut failure: Fai
     let Ok(Some(queue)) = tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(reading)).await else {
         return failure;
     };
-    let (first, mut parts) = (&queue.entries[0], vec![failure.message]);
+    let first = &queue.entries[0];
+    let mut parts = vec![failure.message];
     if let Some(id) = first.item.lease {
         let holder = first.holder.as_ref().map(|holder| format!(", {}", holder_text(holder)));
         let whose = if queue.holders > 1 {

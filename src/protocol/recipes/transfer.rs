@@ -101,7 +101,8 @@ impl ImportParser {
         }
         text.drain(..start);
         if text.len() > LINE_BYTES_MAX {
-            let (number, most) = (self.lines + 1, LINE_BYTES_MAX >> 20);
+            let number = self.lines + 1;
+            let most = LINE_BYTES_MAX >> 20;
             let message = format!("nothing was written: line {number} is longer than {most} MiB");
             return Err(Failure::new(Code::TooLarge, message, "write one key on each line"));
         }
@@ -201,7 +202,8 @@ impl Import {
     fn batches(&self) -> impl Iterator<Item = Vec<(&Bytes, &Bytes)>> {
         let mut keys = self.keys.iter().peekable();
         std::iter::from_fn(move || {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             while let Some(next) = keys.next_if(|(key, value)| {
                 bytes += key.len() + value.len();
                 batch.is_empty() || (bytes <= BATCH_BYTES && batch.len() < TXN_OPERATIONS_MAX)
@@ -226,7 +228,8 @@ impl Import {
             let tried = txn(cluster, Txn::permission_check(batch[0].0.clone(), puts)).await;
             tried.map_err(|failure| self.stopped(0, failure))?;
         }
-        let (mut written, mut revision) = (0, None);
+        let mut written = 0;
+        let mut revision = None;
         for batch in self.batches() {
             let puts = batch.iter().map(|(key, value)| put(key, (*value).clone())).collect();
             let result = txn(cluster, Txn::of(puts)).await;

@@ -150,7 +150,8 @@ impl Reader<'_> {
         results: &mut [OpResult],
     ) -> Result<(), Failure> {
         let mut path = Vec::new();
-        let (mut largest, mut further) = (0, 0);
+        let mut largest = 0;
+        let mut further = 0;
         flatten(operations, results, &mut path);
         for pair in path {
             match pair {
@@ -248,7 +249,8 @@ impl Reader<'_> {
             steps[first] += 1;
             steps[first + items[first..].partition_point(|item| keys.contains(&item.key))] -= 1;
         }
-        let (mut steps, mut covering) = (steps.into_iter(), 0);
+        let mut steps = steps.into_iter();
+        let mut covering = 0;
         items.retain(|_| {
             covering += steps.next().unwrap_or(0);
             (covering > 0) == written

@@ -69,7 +69,8 @@ pub(super) async fn run(
     if !changed.is_empty() && !plan.skips_changed {
         return Err(conflict(&changed));
     }
-    let (parts, mut tally) = (undo.parts(), Tally::default());
+    let parts = undo.parts();
+    let mut tally = Tally::default();
     for outcome in [Verdict::Done, Verdict::Leased, Verdict::Changed] {
         with(outcome).for_each(|_| tally.count(outcome));
     }
@@ -112,7 +113,8 @@ async fn read(
 ) -> Result<Undo, Failure> {
     let mut undo = Undo::new(plan.goal, plan.prefix.clone());
     while let Some(query) = undo.read() {
-        let (before, found) = (undo.bytes(), page(cluster, query).await);
+        let before = undo.bytes();
+        let found = page(cluster, query).await;
         undo.take(found.map_err(|failure| history_error(failure, plan))?);
         if undo.bytes() > console.import_bytes_max() {
             let most = console.import_bytes_max() >> 20;
@@ -228,7 +230,8 @@ fn keys(count: u64) -> String {
 fn summary(plan: &UndoPlan, undo: &Undo, tally: &Tally) -> String {
     let (restore, delete) =
         if plan.is_confirmed { ("restored", "deleted") } else { ("would restore", "would delete") };
-    let (restored, deleted) = (keys(tally.restored), keys(tally.deleted));
+    let restored = keys(tally.restored);
+    let deleted = keys(tally.deleted);
     let action = match (tally.restored, tally.deleted) {
         (0, 0) => return "nothing to do".to_owned(),
         (_, 0) => format!("{restore} {restored}"),

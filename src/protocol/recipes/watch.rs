@@ -34,7 +34,8 @@ impl WatchCursor {
     /// Creates a cursor without a position. Call [`WatchCursor::skip_to`] before polling it.
     /// `previous` is whether events include the key's previous value.
     pub(crate) fn new(keys: KeyRange, previous: bool) -> WatchCursor {
-        let (watcher, from) = (rand::random(), Position::at(0));
+        let watcher = rand::random();
+        let from = Position::at(0);
         let poll = Poll { watcher, keys, from, previous, wait_millis: 0 };
         WatchCursor { poll, origin: Origin::default() }
     }
@@ -159,7 +160,8 @@ impl Watching {
                 format!("start at revision {next} or earlier"),
             ));
         }
-        let (before, origin) = (Some(from.saturating_sub(1)), Origin::of(cluster));
+        let before = Some(from.saturating_sub(1));
+        let origin = Origin::of(cluster);
         let initial =
             plan.initial.then(|| Pages { origin, ..Pages::new(plan.keys.clone(), before) });
         cursor.skip_to(from, origin);

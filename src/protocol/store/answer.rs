@@ -173,7 +173,8 @@ impl<S: ReadEngine> View<S> {
             }
             Request::FindLeases(filter, after) => Ok(self.find_leases(filter, *after, meter)),
             Request::History(lookback) => {
-                let (now, allows) = ((self.revision(), query.context), |it| meter.allows(it));
+                let now = (self.revision(), query.context);
+                let allows = |it| meter.allows(it);
                 self.history().read_page(lookback, now, allows).map(Response::Changes)
             }
             Request::CountLeases => Ok(Response::LeaseCounts(tenants::count(self.rows(), meter))),
@@ -240,8 +241,8 @@ impl<S: ReadEngine> View<S> {
         let cluster_version = self.cluster_version();
         match step {
             ImportStep::Check(size) => {
-                let (needed_bytes, free_bytes) =
-                    (size.memory(context.row_overhead), context.free_bytes);
+                let needed_bytes = size.memory(context.row_overhead);
+                let free_bytes = context.free_bytes;
                 Ok(Response::ImportRoom { needed_bytes, free_bytes, cluster_version })
             }
             ImportStep::Find(prefix) => {
@@ -296,7 +297,8 @@ impl<S: ReadEngine> View<S> {
     /// Returns the next keys under `prefix`, as many as fit in a response. Works at any cluster
     /// version.
     pub fn page(&self, prefix: &[u8], after: Option<bytes::Bytes>) -> Items {
-        let (read, mut budget) = (RangeRead::new(KeyRange::prefix(prefix)), RESPONSE_BYTES_MAX);
+        let read = RangeRead::new(KeyRange::prefix(prefix));
+        let mut budget = RESPONSE_BYTES_MAX;
         Past::at(self, self.revision(), &Meter::unlimited())
             .read(&RangeRead { after, ..read }, &mut budget)
     }
@@ -317,7 +319,9 @@ impl<S: ReadEngine> View<S> {
     }
 
     fn list_page(&self, scan: &Scan, meter: &Meter<'_>) -> Result<Response, Refusal> {
-        let (after, limit, detail) = (scan.after.clone(), scan.limit, scan.detail);
+        let after = scan.after.clone();
+        let limit = scan.limit;
+        let detail = scan.detail;
         let all = RangeRead::new(KeyRange::Prefix(scan.prefix.clone()));
         let (revision, found) =
             self.read_at(RangeRead { after, limit, detail, ..all }, scan.at, meter)?;
@@ -390,7 +394,8 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
     }
 
     fn results(&mut self, txn: &Txn, path: &Path) -> Result<Vec<OpResult>, Refusal> {
-        let (operations, paths) = (txn.branch(path.succeeded).iter(), &mut path.nested.iter());
+        let operations = txn.branch(path.succeeded).iter();
+        let paths = &mut path.nested.iter();
         let meter = self.meter;
         operations.take_while(|_| meter.allows(1)).map(|it| self.result(it, paths)).collect()
     }
@@ -420,7 +425,8 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
                 OpResult::Put { previous }
             }
             Op::Delete { keys, previous } => {
-                let (mut count, mut items) = (0, Vec::new());
+                let mut count = 0;
+                let mut items = Vec::new();
                 while self.wrote
                     && let Some(change) = self.now.step(|it| keys.contains(&it.key))
                 {

@@ -116,7 +116,8 @@ pub fn published(rows: &impl ReadEngine) -> Vec<(u64, Bytes)> {
 /// are 0, 1, 2, and so on.
 pub fn rows_of(bundles: &[(u64, Bytes)]) -> Vec<Change> {
     let row = |(number, (epoch, signed)): (u64, &(u64, Bytes))| {
-        let (key, value) = (number_key(number), Some(encode_bundle(*epoch, signed)));
+        let key = number_key(number);
+        let value = Some(encode_bundle(*epoch, signed));
         Change { space: Space::Bundles, key, value }
     };
     (0..).zip(bundles).map(row).collect()

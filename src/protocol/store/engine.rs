@@ -169,7 +169,8 @@ pub trait Engine: ReadEngine {
 
     /// Changes one row, or deletes it.
     fn write(&mut self, space: Space, key: &[u8], value: Option<&[u8]>) {
-        let (key, value) = (Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice));
+        let key = Bytes::copy_from_slice(key);
+        let value = value.map(Bytes::copy_from_slice);
         self.commit(Batch { applied: self.applied(), changes: vec![Change { space, key, value }] });
     }
 

@@ -92,7 +92,8 @@ impl Event {
     /// Reconstructs the put event for `item`, without the user or the previous value.
     #[doc(hidden)]
     pub fn put(item: Item) -> Event {
-        let (key, revision) = (item.key.clone(), item.revision);
+        let key = item.key.clone();
+        let revision = item.revision;
         Event { key, revision, item: Some(item), previous: None, user: Arc::default() }
     }
 
@@ -184,8 +185,12 @@ impl History {
             return Err(Refusal::Compacted { oldest: self.first() });
         }
         let mut runs = runs.range(runs.partition_point(|run| run.end <= from)..).peekable();
-        let (mut events, mut bytes, mut spent) = (Vec::new(), 0, 0);
-        let (mut index, mut at, key_cost) = (self.index_at(from), from, key_work(keys.start()));
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut spent = 0;
+        let mut index = self.index_at(from);
+        let mut at = from;
+        let key_cost = key_work(keys.start());
         let mut search = Search::new(order, self, keys);
         let next = loop {
             let Some(change) = self.get(index).filter(|change| change.revision <= last) else {

@@ -197,8 +197,10 @@ impl<E: Engine> Writer<'_, E> {
             }
         }
         for Item { key, value, revision, create_revision, version, lease } in &part.items {
-            let (mod_revision, create_revision) = (*revision, *create_revision);
-            let (version, lease) = (*version, *lease);
+            let mod_revision = *revision;
+            let create_revision = *create_revision;
+            let version = *version;
+            let lease = *lease;
             let numbers = Revisions { create_revision, mod_revision, version, lease };
             self.attach(key, None, lease);
             let rows = self.write_key(key, |_| encode_key_value(numbers, value));
@@ -231,7 +233,8 @@ impl<E: Engine> Writer<'_, E> {
     /// Writes a key at the current revision.
     fn store_row(&mut self, key: &[u8], value: &[u8], attach: Attach) {
         // `had` receives the key's previous lease.
-        let (mod_revision, mut had) = (self.meta.revision, None);
+        let mod_revision = self.meta.revision;
+        let mut had = None;
         let mut lease = match attach {
             Attach::None | Attach::Keep => None,
             Attach::Lease(id) => Some(id),
@@ -289,7 +292,8 @@ impl<E: Engine> Writer<'_, E> {
     /// Executes a transaction: evaluates all comparisons, validates the selected operations, and
     /// writes.
     fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
-        let (meter, mut path) = (Meter::unlimited(), Vec::new());
+        let meter = Meter::unlimited();
+        let mut path = Vec::new();
         let taken = txn.evaluate(self, &meter);
         self.read_work += meter.work();
         add_operations(txn, &taken, &mut path);

@@ -98,7 +98,8 @@ pub fn first_of(name: &[u8]) -> RangeRead {
 impl Contender {
     /// Creates a contender for a lock or an election. `value` is stored in its key.
     pub fn new(name: &[u8], lease: LeaseId, value: Bytes) -> Contender {
-        let (prefix, sign) = (lock_prefix(name), if lease.0 < 0 { "-" } else { "" });
+        let prefix = lock_prefix(name);
+        let sign = if lease.0 < 0 { "-" } else { "" };
         let key = [&prefix, format!("{sign}{:x}", lease.0.unsigned_abs()).as_bytes()].concat();
         Contender {
             prefix,

@@ -95,9 +95,11 @@ impl<E: Engine> Store<E> {
             engine.applied(),
             "the engine and its data are at different slots"
         );
-        let (sessions, lease_shares) = (SessionCounts::of(&engine), holders::shares(&engine));
+        let sessions = SessionCounts::of(&engine);
+        let lease_shares = holders::shares(&engine);
         let order = TermTracker::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
-        let (leases, history) = (LeaseTotals::of(&engine), History::after(meta.revision));
+        let leases = LeaseTotals::of(&engine);
+        let history = History::after(meta.revision);
         let (early_bundles, changed_keys) = Default::default();
         let history_limit = history_limit(&engine);
         Store {
@@ -481,7 +483,9 @@ impl<E: Engine> Store<E> {
         stamp: ClusterTime,
         contents: &Contents,
     ) -> Option<Outcome> {
-        let (mark, command, upkeep) = (contents.mark, contents.command.as_ref(), contents.upkeep);
+        let mark = contents.mark;
+        let command = contents.command.as_ref();
+        let upkeep = contents.upkeep;
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
         // Compact before applying the slot, so that watches can still read this slot's changes.
         if !planted!(HistoryUnbounded)

@@ -166,7 +166,8 @@ impl<S: ReadEngine> Keys for PastKeys<'_, S> {
 
     fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {
         let first = self.replaced.partition_point(|(key, _)| *key < start);
-        let (mut replaced, mut proceed) = (self.replaced[first..].iter().peekable(), true);
+        let mut replaced = self.replaced[first..].iter().peekable();
+        let mut proceed = true;
         self.past.view.rows().scan(Space::Keys, Bound::Included(start), |key, row| {
             while let Some((earlier, row)) = replaced.next_if(|(it, _)| proceed && *it <= key) {
                 proceed = visit(earlier, Some(row));

@@ -313,7 +313,8 @@ impl Request {
     pub fn properties(&self) -> Properties<'_> {
         // The response to a `written` request is only a revision. A `computed` one needs more.
         let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
-        let (computed, fresh) = (Effect::Write { respond: None }, Consistency::Linearizable);
+        let computed = Effect::Write { respond: None };
+        let fresh = Consistency::Linearizable;
         let is_large = |value: &Bytes| value.len() > VALUE_BYTES_MAX;
         let compares_large = |when: &Condition| matches!(when, Condition::Value(v) if is_large(v));
         let (kind, is_plain, key, effect) = match self {
@@ -461,7 +462,8 @@ impl Request {
 
     /// Checks the length of each key and value, and the total size of the request.
     pub(crate) fn check_lengths(&self, value_bytes_max: usize) -> Result<(), LimitError> {
-        let (mut bytes, mut checked) = (0, Ok(()));
+        let mut bytes = 0;
+        let mut checked = Ok(());
         self.parts(&mut |part| {
             bytes += part.bytes();
             if checked.is_ok() {

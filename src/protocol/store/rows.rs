@@ -194,7 +194,8 @@ impl Row<'_> {
     }
 
     fn outcome(&mut self) -> OutcomeCode {
-        let (kind, number) = (self.u8(), self.u64());
+        let kind = self.u8();
+        let number = self.u64();
         let outcome = OutcomeCode::new(kind, number);
         outcome.unwrap_or_else(|| panic!("{DAMAGED}: an outcome of kind {kind}"))
     }
@@ -211,7 +212,8 @@ pub(super) fn encode_leadership(Leadership { configuration, ballot }: Leadership
 pub(super) fn decode_leadership(row: &[u8]) -> Leadership {
     let mut row = Row(row);
     let configuration = ConfigurationNumber(row.u64());
-    let (number, incarnation) = (ProposalNumber::from_raw(row.u64()), Incarnation(row.u64()));
+    let number = ProposalNumber::from_raw(row.u64());
+    let incarnation = Incarnation(row.u64());
     Leadership { configuration, ballot: Ballot { number, incarnation } }
 }
 
@@ -254,7 +256,9 @@ pub(super) struct Revisions {
 #[inline]
 pub(super) fn split_key_value(row: &[u8]) -> (Revisions, &[u8]) {
     let mut row = Row(row);
-    let (create_revision, mod_revision, version) = (row.u64(), row.u64(), row.u64());
+    let create_revision = row.u64();
+    let mod_revision = row.u64();
+    let version = row.u64();
     let lease = (version & HAS_LEASE != 0).then(|| LeaseId(row.u64().cast_signed()));
     (Revisions { create_revision, mod_revision, version: version & !HAS_LEASE, lease }, row.0)
 }
@@ -303,7 +307,8 @@ impl Session {
     /// Returns the session and the name of its principal.
     pub(super) fn decode(row: &[u8]) -> (Session, &[u8]) {
         let mut row = Row(row);
-        let (expires, acknowledged_below) = (ClusterTime(row.u64()), row.u64());
+        let expires = ClusterTime(row.u64());
+        let acknowledged_below = row.u64();
         (Session { expires, acknowledged_below, nonce: u128::from_be_bytes(row.array()) }, row.0)
     }
 

@@ -77,7 +77,8 @@ mod tests {
             let samples = page.lines().filter(|line| !line.starts_with('#'));
             samples.map(str::to_owned).collect::<Vec<_>>()
         };
-        let (left, stays) = (bytes.of("node2"), bytes.of("node3"));
+        let left = bytes.of("node2");
+        let stays = bytes.of("node3");
         assert_eq!(samples(), ["bytes_total{peer=\"node2\"} 0", "bytes_total{peer=\"node3\"} 0"]);
         stays.inc_by(7);
         bytes.show(["node3", "node4"]);

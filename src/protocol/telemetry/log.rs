@@ -20,8 +20,10 @@ const fn target_parts(module: &str) -> [&[u8]; 2] {
     let mut row = 0;
     loop {
         assert!(row < TARGETS.len(), "this crate needs a row in TARGETS");
-        let (prefix, replacement) = (TARGETS[row].0.as_bytes(), TARGETS[row].1.as_bytes());
-        let (module, mut same) = (module.as_bytes(), 0);
+        let prefix = TARGETS[row].0.as_bytes();
+        let replacement = TARGETS[row].1.as_bytes();
+        let module = module.as_bytes();
+        let mut same = 0;
         while same < prefix.len() && same < module.len() && module[same] == prefix[same] {
             same += 1;
         }
@@ -40,7 +42,8 @@ pub const fn target_length(module: &str) -> usize {
 
 /// Returns a module's target. `N` must be its [`target_length`].
 pub const fn target<const N: usize>(module: &str) -> [u8; N] {
-    let ([prefix, rest], mut target) = (target_parts(module), [0; N]);
+    let [prefix, rest] = target_parts(module);
+    let mut target = [0; N];
     let (start, end) = target.split_at_mut(prefix.len());
     start.copy_from_slice(prefix);
     end.copy_from_slice(rest);

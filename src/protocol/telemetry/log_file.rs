@@ -43,7 +43,8 @@ pub fn newest_first(path: &Path) -> Vec<PathBuf> {
 /// the current log file and its rotated files, newest first. Returns the text, and the offset in
 /// the current file at which the text ends.
 pub fn read_end(files: impl Iterator<Item = File>, bytes_max: u64) -> io::Result<(Vec<u8>, u64)> {
-    let (mut text, mut first_end) = (Vec::new(), None);
+    let mut text = Vec::new();
+    let mut first_end = None;
     for mut file in files {
         let budget = bytes_max.saturating_sub(text.len() as u64);
         let start = file.metadata()?.len().saturating_sub(budget);
@@ -86,7 +87,8 @@ impl LogFile {
         let file = File::from(io::stderr().as_fd().try_clone_to_owned().ok()?);
         // Do not follow symlinks: rotation would rename only the link, and its target would keep
         // growing.
-        let (named, open) = (path.symlink_metadata().ok()?, file.metadata().ok()?);
+        let named = path.symlink_metadata().ok()?;
+        let open = file.metadata().ok()?;
         let is_ours = named.is_file() && is_same(&named, &open);
         is_ours.then(|| LogFile { path: path.to_owned(), file, redirect: redirect_output })
     }

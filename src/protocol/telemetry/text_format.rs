@@ -56,7 +56,8 @@ mod tests {
         metrics.api.verb("put", []).answered(Ok(()), Duration::from_millis(1));
         let page = metrics.render();
         let text = to_prometheus(&page);
-        let (mut family, mut samples) = (("", ""), 0);
+        let mut family = ("", "");
+        let mut samples = 0;
         for line in text.lines() {
             let words: Vec<&str> = line.splitn(4, ' ').collect();
             match words[..] {

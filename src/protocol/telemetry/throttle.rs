@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn a_flood_gets_a_burst_and_then_one_line_in_each_pause() {
-        let (throttle, begun) = (Throttle::new(), Instant::now());
+        let throttle = Throttle::new();
+        let begun = Instant::now();
         let admitted = |at| (0..1000).filter_map(|_| throttle.admit(at)).collect::<Vec<_>>();
         assert_eq!(admitted(begun), [0; BURST as usize]);
         assert_eq!(admitted(begun + PAUSE), [1000 - u64::from(BURST)]);

@@ -280,7 +280,8 @@ impl Watchdog {
     pub fn start(&self) -> io::Result<Watcher> {
         self.begin();
         let stop = Arc::new((Mutex::new(false), Condvar::new()));
-        let (watchdog, stopping) = (self.clone(), Arc::clone(&stop));
+        let watchdog = self.clone();
+        let stopping = Arc::clone(&stop);
         let thread = std::thread::Builder::new().name("watchdog".to_owned());
         let thread = thread.spawn(move || {
             while !wait_for_stop(&stopping) {
@@ -523,7 +524,8 @@ mod tests {
     }
 
     fn stall(lasts: u64, work: Work) -> Stall {
-        let (name, next) = ("disk".to_owned(), "check the disk");
+        let name = "disk".to_owned();
+        let next = "check the disk";
         Stall { name, lasts: Duration::from_millis(lasts), work, next }
     }
 

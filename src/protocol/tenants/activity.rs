@@ -135,7 +135,8 @@ pub struct TenantStats {
 /// Returns the statistics of all tenants, sorted by name.
 pub fn stats() -> Vec<TenantStats> {
     let all: Vec<_> = lock(&RECORDS).pruned().tenants.values().cloned().collect();
-    let (now, named) = (Instant::now(), all.iter().filter(|it| !it.tenant.certificate.is_empty()));
+    let now = Instant::now();
+    let named = all.iter().filter(|it| !it.tenant.certificate.is_empty());
     named.map(|activity| activity.stats(now)).collect()
 }
 
@@ -176,7 +177,8 @@ impl Records {
         let (current, previous, refusals, last_refused_by, unlogged) = Default::default();
         let began = Instant::now();
         let recent = Recent { began, current, previous, refusals, last_refused_by, unlogged };
-        let (held, recent) = (Default::default(), Mutex::new(recent));
+        let held = Default::default();
+        let recent = Mutex::new(recent);
         let activity = Arc::new(Activity { tenant: tenant.clone(), held, recent });
         if has_capacity {
             self.counts.add(tenant, 1);

@@ -168,8 +168,8 @@ impl BufferBudget {
     fn evict_to_limit(&self) {
         let clients = lock(&self.clients);
         while self.bytes() > HELD_BYTES_MAX {
-            let (mut shares, connections) =
-                (Shares::default(), clients.connections.iter().filter_map(Weak::upgrade));
+            let mut shares = Shares::default();
+            let connections = clients.connections.iter().filter_map(Weak::upgrade);
             for connection in connections.clone() {
                 if let Some(open) = &*lock(&connection.open) {
                     shares.add(&open.user.tenant, open.charge.bytes());
@@ -253,7 +253,8 @@ impl ConnectionBudget {
     /// others.
     pub async fn reserve(&self, bytes: usize) -> Reservation {
         if let Some(user) = self.0.as_ref().and_then(|own| own.user()) {
-            let (since, (mut pause, longest)) = (Instant::now(), POLL_INTERVAL);
+            let since = Instant::now();
+            let (mut pause, longest) = POLL_INTERVAL;
             let is_due = || lock(&user.began).elapsed() >= BACKPRESSURE_INTERVAL;
             if self.has_backpressure() {
                 Resource::Buffers.count_full();
@@ -340,7 +341,8 @@ mod tests {
 
     #[tokio::test]
     async fn large_work_waits_for_memory_but_not_for_that_of_another_user() {
-        let (node, since) = (Arc::default(), Instant::now());
+        let node = Arc::default();
+        let since = Instant::now();
         let [(greedy, _), (other, _)] = ["greedy", "other"].map(|user| connect(&node, user));
         let unread = greedy.count(vec![0; BACKPRESSURE_BYTES + 1].into()).slice(..1);
         assert!(other.reserve(MIB).now_or_never().is_some());

@@ -146,7 +146,10 @@ mod tests {
     #[test]
     fn users_take_turns_and_so_do_the_connections_of_each() {
         let [hog, other] = ["hog", "other"].map(Tenant::named);
-        let (a, b, c, mut queue) = ((&hog, 1), (&hog, 2), (&other, 3), FairQueue::default());
+        let a = (&hog, 1);
+        let b = (&hog, 2);
+        let c = (&other, 3);
+        let mut queue = FairQueue::default();
         let all = [(a, "a1"), (a, "a2"), (a, "a3"), (b, "b1"), (c, "c1"), (c, "c2")];
         (0..).zip(all).for_each(|(number, (key, name))| queue.push(key, number, name));
         assert_eq!(queue.first_of(c), Some(&"c1"));

@@ -178,7 +178,8 @@ impl Account {
     /// stalled if it has held at least `held_min` bytes for `period` without making progress.
     pub async fn stalled(&self, held_min: usize, period: Duration, is_needed: impl Fn() -> bool) {
         loop {
-            let (held, released) = (self.used(), self.released());
+            let held = self.used();
+            let released = self.released();
             sleep(period).await;
             while held.min(self.used()) >= held_min
                 && self.released().wrapping_sub(released) < PROGRESS_BYTES_MIN
@@ -256,7 +257,8 @@ impl Charge {
     /// Awaits `next`, which reads the next chunk of the request that holds this charge. Returns
     /// `None` if the client stalls while other requests are waiting for memory.
     pub async fn unless_stalled<T>(&self, next: impl Future<Output = T>) -> Option<T> {
-        let (mut next, mut wait) = (pin!(next), STALL_MAX);
+        let mut next = pin!(next);
+        let mut wait = STALL_MAX;
         loop {
             match timeout(wait, &mut next).await {
                 Ok(chunk) => return Some(chunk),
@@ -377,7 +379,8 @@ mod tests {
     #[test]
     fn a_full_parent_blocks_only_children_beyond_their_reserve() {
         let whole = Account::new(2000);
-        let (slow, other) = (whole.child(1000, 10), whole.child(1000, 10));
+        let slow = whole.child(1000, 10);
+        let other = whole.child(1000, 10);
         let unread = slow.hold(vec![0; 1000]);
         assert!(!slow.has_capacity() && other.has_capacity());
         let more = slow.charge(1000);
@@ -427,7 +430,8 @@ mod tests {
 
     #[test]
     fn a_split_response_is_charged_until_its_last_chunk() {
-        let (account, response) = (Account::new(100), vec![7; OUTPUT_CHUNK_BYTES + 1].into());
+        let account = Account::new(100);
+        let response = vec![7; OUTPUT_CHUNK_BYTES + 1].into();
         let mut chunks = account.hold_in_chunks(&response);
         assert_eq!(chunks.concat(), response);
         chunks.remove(0);

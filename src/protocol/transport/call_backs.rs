@@ -75,7 +75,8 @@ impl CallBacks {
         if tickets.values().filter(|(of, _)| *of == peer).count() >= PER_PEER_MAX {
             return None;
         }
-        let (ticket, (sender, stream)) = (Ticket(rand::random()), oneshot::channel());
+        let ticket = Ticket(rand::random());
+        let (sender, stream) = oneshot::channel();
         tickets.insert(ticket, (peer, sender));
         Some(OpenTicket { call_backs: self, ticket, stream })
     }

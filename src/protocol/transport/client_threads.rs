@@ -48,7 +48,8 @@ impl ClientThreads {
         let running = stop.clone().drop_guard();
         let start = |number| {
             let runtime = Builder::new_current_thread().enable_all().build()?;
-            let (handle, stop) = (runtime.handle().clone(), stop.clone());
+            let handle = runtime.handle().clone();
+            let stop = stop.clone();
             std::thread::Builder::new().name(format!("clients-{number}")).spawn(move || {
                 let mailbox = MAILBOX.with(|own| Arc::clone(own.get_or_init(Arc::default)));
                 runtime.spawn(flush_wakes());
@@ -59,7 +60,8 @@ impl ClientThreads {
         };
         let runtimes = (1..=count.max(1)).map(start).collect::<io::Result<_>>()?;
         node.spawn(flush_wakes());
-        let (node, connections) = (node.clone(), AtomicUsize::new(0));
+        let node = node.clone();
+        let connections = AtomicUsize::new(0);
         Ok(ClientThreads { node, runtimes, connections, _running: running })
     }
 

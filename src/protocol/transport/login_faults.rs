@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn only_lasting_failures_of_accept_are_reported() {
-        let (faults, start) = (LoginFaults::default(), Instant::now());
+        let faults = LoginFaults::default();
+        let start = Instant::now();
         let reports: Vec<bool> = (0..12)
             .map(|second| {
                 let now = start + Duration::from_secs(second);

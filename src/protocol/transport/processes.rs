@@ -258,7 +258,8 @@ impl Processes {
     /// Returns the nodes that have a problem. This node, `me`, is included if a peer has reported
     /// that two processes run with this node's identity.
     pub(super) fn findings(&self, me: NodeId) -> BTreeMap<NodeId, LinkFindings> {
-        let (mut peers, now) = (self.peers(), self.started.elapsed());
+        let mut peers = self.peers();
+        let now = self.started.elapsed();
         peers.retain(|_, peer| {
             peer.expire(now);
             peer.outgoing.is_some() || !peer.processes.is_empty()
@@ -282,8 +283,8 @@ mod tests {
     }
 
     fn presence(incarnation: u8, sent: u32) -> Presence {
-        let (incarnation, echo) =
-            (NonZeroU64::new(incarnation.into()), u64::from(sent) * 1_000_000);
+        let incarnation = NonZeroU64::new(incarnation.into());
+        let echo = u64::from(sent) * 1_000_000;
         Presence { incarnation, echo, ..Presence::default() }
     }
 
@@ -291,7 +292,8 @@ mod tests {
     /// The first runs until second 20, and the second starts at `start`. `delays` holds the message
     /// delay of each process in seconds.
     fn reports_duplicate(start: u32, delays: [u32; 2], hosts: [u8; 2]) -> bool {
-        let (mut peer, mut is_reported) = (Peer::default(), false);
+        let mut peer = Peer::default();
+        let mut is_reported = false;
         for now in 10..50 {
             for (index, life) in [0..20, start..50].into_iter().enumerate() {
                 let sent = now - delays[index];

@@ -63,7 +63,8 @@ impl Shortcut {
     where
         M: From<(ChannelId, ChannelMsg)> + Send + Sync + 'static,
     {
-        let (shortcut, half) = (Shortcut::to(half), Arc::clone(half));
+        let shortcut = Shortcut::to(half);
+        let half = Arc::clone(half);
         let window = move || unconstrained(half.writable_packet_size()).now_or_never();
         Shortcut {
             has_window: Box::new(move || window() >= Some(2 * SHORTCUT_BYTES_MAX)),

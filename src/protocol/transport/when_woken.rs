@@ -69,7 +69,8 @@ mod tests {
         let tasks = [Arc::new(task()), Arc::new(task())];
         let wakers = tasks.clone().map(Waker::from);
         for sequence in 0..3_usize.pow(STEPS) {
-            let (was_polled, registered) = (Cell::new(false), RefCell::new(None));
+            let was_polled = Cell::new(false);
+            let registered = RefCell::new(None);
             let mut future = when_woken(poll_fn(|context| {
                 was_polled.set(true);
                 registered.replace(Some(context.waker().clone()));

@@ -49,7 +49,8 @@ impl<'a> EventsFields<'a> {
 
     /// Returns the request id and the events. Keys and values share the buffer of `body`.
     pub(super) fn into_page(self, body: &Bytes) -> (u64, Events) {
-        let (EventsFields(id, revision, offset, events), mut last) = (self, Arc::<str>::default());
+        let EventsFields(id, revision, offset, events) = self;
+        let mut last = Arc::<str>::default();
         let event = |EventFields(key, revision, user, item, previous)| {
             let row = |RowFields(value, revision, create_revision, version, lease)| Item {
                 key: share(body, key),
@@ -63,7 +64,8 @@ impl<'a> EventsFields<'a> {
             if *last != *user {
                 last = user.into();
             }
-            let (key, user) = (share(body, key), Arc::clone(&last));
+            let key = share(body, key);
+            let user = Arc::clone(&last);
             Event { key, revision, item: item.map(row), previous: previous.map(row), user }
         };
         let events = events.into_iter().map(event).collect();

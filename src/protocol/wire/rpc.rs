@@ -342,7 +342,8 @@ pub fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
             let PutFields(id, timeout, key, value, condition, request_id) =
                 flat::decode(REQUEST, fields)?;
             let condition = condition.check(body)?;
-            let (key, value) = (share(body, key), share(body, value));
+            let key = share(body, key);
+            let value = share(body, value);
             AnyRequestFields(
                 id,
                 timeout,
@@ -352,20 +353,24 @@ pub fn decode_framed(body: &Bytes) -> Result<RequestFrame, DecodeError> {
         }
         DELETE => {
             let DeleteFields(id, timeout, key, condition, request_id) = decode(REQUEST, fields)?;
-            let (condition, key) = (condition.check(body)?, share(body, key));
+            let condition = condition.check(body)?;
+            let key = share(body, key);
             AnyRequestFields(id, timeout, request_id, Delete { key, condition })
         }
         GET => {
             let GetFields(id, timeout, key, local) = flat::decode(REQUEST, fields)?;
-            let (key, consistency) = (share(body, key), consistency(local));
+            let key = share(body, key);
+            let consistency = consistency(local);
             AnyRequestFields(id, timeout, None, Get { key, consistency, at: At::Newest })
         }
         LIST => {
             let ListFields(id, timeout, prefix, after, limit, keys_only, local) =
                 decode(REQUEST, fields)?;
             let after = (!after.is_empty()).then(|| share(body, after));
-            let (prefix, consistency) = (share(body, prefix), consistency(local));
-            let (detail, at) = (Detail::of(keys_only), At::Newest);
+            let prefix = share(body, prefix);
+            let consistency = consistency(local);
+            let detail = Detail::of(keys_only);
+            let at = At::Newest;
             let scan = Scan { prefix, after, limit, detail, consistency, at };
             AnyRequestFields(id, timeout, None, List(scan))
         }
@@ -467,7 +472,8 @@ pub fn decode_response(body: &Bytes) -> Result<(u64, Result<Response, Failure>),
             let FailedFields(id, code, message, hint, revision) = decode(RESPONSE, fields)?;
             // A newer node may send an unknown error code, which must still count as a failure.
             let code = Code::from_exact_name(code).unwrap_or(Code::Internal);
-            let (message, hint) = (message.to_owned(), hint.to_owned());
+            let message = message.to_owned();
+            let hint = hint.to_owned();
             Ok((id, Err(Failure::decoded(code, message, hint, revision))))
         }
         EVENTS | CONTINUED_EVENTS => {

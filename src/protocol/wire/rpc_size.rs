@@ -65,7 +65,8 @@ impl<'de> Visitor<'de> for &mut Counter {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        let (before, length) = (self.containers, list.size_hint().unwrap_or(0));
+        let before = self.containers;
+        let length = list.size_hint().unwrap_or(0);
         self.add(1)?;
         while list.next_element_seed(&mut *self)?.is_some() {}
         // Reject a list of more than `PARTS_MAX` parts, by pushing the count over its limit. An

@@ -98,7 +98,8 @@ impl Access {
             Grant::Nothing => (Some(Vec::new()), Visibility::Nothing),
         };
         let caller = Caller::with_visibility(&name, client.login, writable.as_deref(), visibility);
-        let (name, account) = (Arc::clone(caller.user()), client.account.map(Arc::new));
+        let name = Arc::clone(caller.user());
+        let account = client.account.map(Arc::new);
         Access { name, grant, guard: Arc::new(DisconnectGuard(caller)), account }
     }
 

@@ -107,7 +107,8 @@ impl Connections {
             }
         }
         state.is_contended = false;
-        let (number, lost) = (state.next_number(), CancellationToken::new());
+        let number = state.next_number();
+        let lost = CancellationToken::new();
         state.open.insert(number, Open { idle_since: None, lost: lost.clone() });
         Ok(HttpPermit { connections: Arc::clone(self), number, lost })
     }
@@ -190,7 +191,8 @@ mod tests {
     #[tokio::test]
     async fn the_idlest_connection_makes_room_and_one_in_use_does_not() {
         let connections = Connections::new(2);
-        let (first, second) = (connections.enter().await, connections.enter().await);
+        let first = connections.enter().await;
+        let second = connections.enter().await;
         assert!(connections.enter().now_or_never().is_none(), "both are in use");
         first.set_idle();
         second.set_idle();

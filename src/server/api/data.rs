@@ -56,8 +56,9 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) {
-        let (node, client, subject) =
-            (self.backend(), access.caller(), RequestSummary::of(&request));
+        let node = self.backend();
+        let client = access.caller();
+        let subject = RequestSummary::of(&request);
         let facts = request.properties();
         match facts.effect {
             // A simple write: `respond` builds its response from the new revision alone.
@@ -133,7 +134,8 @@ impl<B: Backend> Executor<B> {
         request: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        let ((sender, response), writes) = (oneshot::channel(), request.writes());
+        let (sender, response) = oneshot::channel();
+        let writes = request.writes();
         self.submit(access, request, deadline, |done| _ = sender.send(done));
         let response = with_deadline(deadline, async { response.await.map_err(drop) }, || ()).await;
         response.unwrap_or_else(|()| Err(no_response(writes)))
@@ -160,7 +162,8 @@ impl<B: Backend> Executor<B> {
         request: ClientRequest,
         deadline: Instant,
     ) -> Result<Response, Failure> {
-        let (started, name) = (Instant::now(), name(&request));
+        let started = Instant::now();
+        let name = name(&request);
         let result = self.request(access, request, deadline).await;
         self.count(name, started, result.as_ref().err());
         result

@@ -125,7 +125,8 @@ async fn serve_command<B: Backend>(
     output: Output,
 ) {
     let parsed = if line.len() > INLINE_REQUEST_BYTES_MAX {
-        let (_held, line) = (output.holder().hold(line.len()), line.to_vec());
+        let _held = output.holder().hold(line.len());
+        let line = line.to_vec();
         executor.workers.run(access.tenant(), move || line::parse_command_line(&line)).await
     } else {
         line::parse_command_line(line)
@@ -275,7 +276,8 @@ async fn respond<B: Backend>(
             return send_failure(output, &access.with_retry_warning(failure), format).await;
         }
     };
-    let (exit, size) = (shown.exit(), Size::of_answer(&shown));
+    let exit = shown.exit();
+    let size = Size::of_answer(&shown);
     let text = if size.is_large() {
         let _waiting = output.holder().hold(size.own);
         let _text = output.holder().reserve(size.total()).await;
@@ -297,7 +299,9 @@ async fn run_with_input<B: Backend>(
     mut stdin: Stdin,
     budget: &ConnectionBudget,
 ) -> Result<CommandResult, Failure> {
-    let (mut input, mut held, limit) = (Vec::new(), Reservation::default(), args.stdin_bytes_max());
+    let mut input = Vec::new();
+    let mut held = Reservation::default();
+    let limit = args.stdin_bytes_max();
     while input.len() <= limit {
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;
         let Some(chunk) = next.map_err(|_| stalled(STDIN_STALL_MAX))? else { break };
@@ -319,7 +323,8 @@ async fn run_with_input<B: Backend>(
         return executor.run(access, Verb::Data(args), Instant::now() + timeout).await;
     }
     // Parse and check a large input on a worker thread.
-    let (node, client) = (Arc::clone(executor), access.clone());
+    let node = Arc::clone(executor);
+    let client = access.clone();
     let parse = move || {
         args.set_value(input)?;
         node.admit_counted(&client, &args.client_request)?;

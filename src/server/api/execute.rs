@@ -79,7 +79,8 @@ impl<B: Backend> Executor<B> {
                 Box::pin(self.last_backup.confirm(access)).await
             }
             verb => {
-                let (name, started) = (verb.name(), Instant::now());
+                let name = verb.name();
+                let started = Instant::now();
                 // Box this large future. Otherwise it would be stored inline in the future of
                 // `run`, and every put and get would pay for its size.
                 let result = Box::pin(self.run_node_command(access, verb, deadline)).await;
@@ -107,8 +108,10 @@ impl<B: Backend> Executor<B> {
         DataCommand { client_request: call, raw, .. }: DataCommand,
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
-        let (request, writes) = (call.request.clone(), call.writes());
-        let (name, started) = (data::name(&call), Instant::now());
+        let request = call.request.clone();
+        let writes = call.writes();
+        let name = data::name(&call);
+        let started = Instant::now();
         let (sender, response) = oneshot::channel();
         let result = match self.start(access, call, deadline, |done| _ = sender.send(done)) {
             Some(call) => self.finish(access, *call, deadline).await,
@@ -199,7 +202,8 @@ impl<B: Backend> Executor<B> {
             Verb::Trace { slot } => self.trace(access, slot, deadline).await,
             Verb::TraceKey(key) => self.trace_key(access, key, deadline).await,
             Verb::Config(verb) => {
-                let (live, lock) = (self.backend().settings(), &self.settings_lock);
+                let live = self.backend().settings();
+                let lock = &self.settings_lock;
                 settings::run(live, lock, access, verb, deadline).await
             }
             Verb::Snapshot(verb) => snapshot::run(&self.backend().status(), &verb),

@@ -77,13 +77,14 @@ impl<B: Backend> Executor<B> {
         log_path: PathBuf,
         samples: Samples,
     ) -> Executor<B> {
-        let (verbs, coordination) =
-            (register_verb_metrics(&metrics.api), metrics.coordination.clone());
-        let (settings_lock, backups) =
-            (Arc::default(), RevocablePool::new(Resource::Copies, BACKUPS_MAX));
+        let verbs = register_verb_metrics(&metrics.api);
+        let coordination = metrics.coordination.clone();
+        let settings_lock = Arc::default();
+        let backups = RevocablePool::new(Resource::Copies, BACKUPS_MAX);
         let data_dir = log_path.parent().unwrap_or(&log_path);
         let last_backup = LastBackup::load(data_dir, metrics.api.last_backup.clone());
-        let (samples, views) = (Arc::new(samples), Views::default());
+        let samples = Arc::new(samples);
+        let views = Views::default();
         Executor {
             backend,
             log_path,

@@ -102,7 +102,8 @@ fn loops(status: &NodeStatus) -> Check {
     let vital = |name: &str| name == NODE_LOOP || name.starts_with(RUNTIME_LOOP);
     let blocked = status.stalled.iter().find(|stall| vital(&stall.name));
     let problem = blocked.map(|stall| {
-        let (name, seconds) = (&stall.name, stall.lasts.as_secs_f64());
+        let name = &stall.name;
+        let seconds = stall.lasts.as_secs_f64();
         format!("the loop {name} has been blocked for {seconds:.1} s, {}", stall.work.describe())
     });
     Check::new("loops", problem)
@@ -187,7 +188,8 @@ mod tests {
     }
 
     fn stall(name: &str) -> Stall {
-        let (lasts, work) = (Duration::from_secs(3), Work::Syncing);
+        let lasts = Duration::from_secs(3);
+        let work = Work::Syncing;
         Stall { name: name.to_owned(), lasts, work, next: "look at it" }
     }
 
@@ -236,7 +238,8 @@ mod tests {
             assert_eq!(failed(Probe::Ready, &status), [check]);
             assert_eq!(failed(Probe::Live, &status), [""; 0]);
         }
-        let (from, slot) = ("node2".to_owned(), status.chosen);
+        let from = "node2".to_owned();
+        let slot = status.chosen;
         status.snapshots.transfer =
             Some(TransferStatus { from, slot, received_bytes: 1, bytes: 2 });
         assert_eq!(failed(Probe::Ready, &status), ["caught_up"]);

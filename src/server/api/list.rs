@@ -107,7 +107,9 @@ impl<B: Backend> Listing<'_, B> {
             Source::History(executor, at, consistency, timeout) => {
                 // Later pages are read at the revision of the first page.
                 let at = if self.revision > 0 { At::Revision(self.revision) } else { *at };
-                let (prefix, after, limit) = (self.prefix.clone(), self.after.clone(), self.left);
+                let prefix = self.prefix.clone();
+                let after = self.after.clone();
+                let limit = self.left;
                 let mut scan = Scan::new(prefix, after, limit, Detail::of(self.keys_only));
                 (scan.consistency, scan.at) = (*consistency, at);
                 let request = Request::List(scan);
@@ -183,7 +185,8 @@ impl<B: Backend> Listing<'_, B> {
     ) -> Result<(Page, KeyLeases), Failure> {
         let mut all_leases = KeyLeases::new();
         let mut result = Page { revision: self.revision, ..Page::default() };
-        let (mut bytes, mut held) = (0, Reservation::default());
+        let mut bytes = 0;
+        let mut held = Reservation::default();
         while let Some((page, leases)) = self.next_page_with(node).await? {
             all_leases.extend(leases);
             let keys = result.items.len() + page.len();
@@ -324,7 +327,11 @@ pub(super) async fn open<'a, B: Backend>(
             deadline.saturating_duration_since(Instant::now()),
         )
     };
-    let (left, keys_only, ready, more, revision) = (limit, detail == Detail::Keys, None, true, 0);
+    let left = limit;
+    let keys_only = detail == Detail::Keys;
+    let ready = None;
+    let more = true;
+    let revision = 0;
     let mut listing = Listing {
         source,
         access,

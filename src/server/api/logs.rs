@@ -195,7 +195,8 @@ impl LogFile {
         &self,
         query: &LogQuery,
     ) -> Result<(Vec<String>, ReadPosition), Failure> {
-        let (path, query) = (self.path.clone(), query.clone());
+        let path = self.path.clone();
+        let query = query.clone();
         blocking(move || tail(&path, &query)).await
     }
 

@@ -389,7 +389,8 @@ impl Reads for ReadView {
                 Ok(Found { revision: view.revision(), records: records.collect(), ended })
             }
             ReadView::Elsewhere(view) => {
-                let (prefix, after) = (prefix.clone(), after.cloned());
+                let prefix = prefix.clone();
+                let after = after.cloned();
                 view.query(Query::List { prefix, after, limit: limit as u64, keys_only }).await
             }
         }

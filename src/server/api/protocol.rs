@@ -56,7 +56,8 @@ impl<'a, B: Backend> EventReader<'a, B> {
         let recalled = recalled.map_err(|error| failure(error, Attempt::Other))?;
         let lost = recalled.first.saturating_sub(self.next);
         self.next = recalled.next();
-        let (next, end) = (self.next, recalled.end);
+        let next = self.next;
+        let end = recalled.end;
         let events = (recalled.first..).zip(recalled.events).collect();
         Ok(EventPage { lost, next, end, events })
     }

@@ -106,7 +106,8 @@ mod tests {
         let lock = Arc::new(Mutex::new(()));
         let deadline = Instant::now() + Duration::from_secs(20);
         let request = || Box::pin(read_exclusively(&lock, deadline, Code::Busy, || Ok(Vec::new())));
-        let (busy, mut parked) = (lock.lock().await, request());
+        let busy = lock.lock().await;
+        let mut parked = request();
         assert!(futures::poll!(&mut parked).is_pending());
         drop(busy);
         assert!(request().await.is_ok());

@@ -81,7 +81,8 @@ fn not_a_learner(status: &NodeStatus) -> Failure {
 }
 
 fn unknown_slot(key: &[u8], revision: u64, status: &NodeStatus) -> Failure {
-    let (node, key) = (&status.node, printable(key));
+    let node = &status.node;
+    let key = printable(key);
     let message = format!("{node} does not know which slot wrote \"{key}\" (revision {revision})");
     let hint = format!(
         "trace a newer write, or try another learner; a node knows the slots of its last \
@@ -92,7 +93,8 @@ fn unknown_slot(key: &[u8], revision: u64, status: &NodeStatus) -> Failure {
 
 /// Builds the error for a slot that has no recorded events.
 fn not_traced(report: &TraceReport, status: &NodeStatus) -> Failure {
-    let (slot, chosen) = (report.slot, status.chosen.0);
+    let slot = report.slot;
+    let chosen = status.chosen.0;
     let silent = if report.silent.is_empty() {
         String::new()
     } else {

@@ -58,7 +58,8 @@ impl Problem {
 
     /// Formats the message, prefixed with its location. `path` is the settings file.
     pub fn within(&self, path: &Path) -> String {
-        let (path, what) = (path.display(), &self.what);
+        let path = path.display();
+        let what = &self.what;
         match &self.place {
             Location::Line(line) => format!("{path}:{line}: {what}"),
             Location::Variable(name) => format!("the variable {name}: {what}"),

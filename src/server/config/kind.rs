@@ -311,7 +311,9 @@ const NODE_FIELDS: [&str; 3] = ["name", "id", "address"];
 
 fn nodes(node: &Node, type_error: &dyn Fn(&str) -> String) -> Result<Vec<PeerHint>, String> {
     let mut found: Vec<PeerHint> = Vec::new();
-    let (mut names, mut ids, mut addresses) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    let mut names = BTreeMap::new();
+    let mut ids = BTreeMap::new();
+    let mut addresses = BTreeMap::new();
     for (at, item) in items(node).iter().enumerate() {
         let peer = peer(item, type_error)?;
         // Each `insert` returns the index of an earlier node that has the same value.
@@ -354,7 +356,9 @@ fn peer(item: &Node, type_error: &dyn Fn(&str) -> String) -> Result<PeerHint, St
             )),
         }
     };
-    let (called, numbered, at) = (part("name")?, part("id")?, part("address")?);
+    let called = part("name")?;
+    let numbered = part("id")?;
+    let at = part("address")?;
     let invalid = |name: &str, text: &str, wanted: &str| {
         format!(
             "has a node with the invalid {name} {text:?} on line {}; expected {wanted}",
@@ -458,7 +462,9 @@ fn check_bounds<T: PartialOrd + Copy>(
     if (bounds.least..=bounds.most).contains(&value) {
         return Ok(value);
     }
-    let (value, least, most) = (text(value), text(bounds.least), text(bounds.most));
+    let value = text(value);
+    let least = text(bounds.least);
+    let most = text(bounds.most);
     Err(Some(format!("is {value}, but must be from {least} to {most}: {}", bounds.why)))
 }
 

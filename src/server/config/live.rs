@@ -271,7 +271,8 @@ fn content(read: &io::Result<Vec<u8>>) -> Content {
 /// setting is reported.
 fn changes(old: &Loaded, new: &Loaded) -> Vec<Change> {
     let change = |definition: &'static Definition| {
-        let (before, after) = (old.value(definition), new.value(definition));
+        let before = old.value(definition);
+        let after = new.value(definition);
         let is_given = [old, new].iter().any(|loaded| loaded.source(definition) != Source::Default);
         (before != after && is_given).then_some(Change { definition, before, after })
     };

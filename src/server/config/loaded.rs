@@ -313,7 +313,8 @@ impl Reader {
         } else if ![0, me.id].contains(&self.settings.id) {
             // An id of 0 is not reported here. It means that `id` failed to parse, and that error
             // has already been reported.
-            let (id, name) = (self.settings.id, &me.name);
+            let id = self.settings.id;
+            let name = &me.name;
             let what = format!(
                 "id is {id}, but members has {name} with id {}; remove the line with id",
                 me.id
@@ -339,12 +340,14 @@ impl Reader {
             return;
         }
         let s = &self.settings;
-        let (election, request, pause) =
-            (s.election_timeout, s.request_timeout, s.ssh.redial_pause);
+        let election = s.election_timeout;
+        let request = s.request_timeout;
+        let pause = s.ssh.redial_pause;
         let least_silence = s.ssh.client_keepalive * 2;
         let quorum = s.quorum;
         let http = s.http.filter(|http| s.listen.iter().any(|listen| overlaps(*http, listen)));
-        let (zone, zones) = (&s.leader.zone, &s.autopilot.zones);
+        let zone = &s.leader.zone;
+        let zones = &s.autopilot.zones;
         // Skip the check of `leader.zone` if `node` is empty. The settings then come from a
         // deployment inventory, and `autopilot.zones` has not been filled in yet.
         let knows_zone =

@@ -74,7 +74,8 @@ fn available(root: &Path, total: Option<u64>) -> Option<u64> {
 /// found at the root of the mounted hierarchy.
 fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     let mut parts = line.splitn(3, ':').skip(1);
-    let (controllers, path) = (parts.next()?, parts.next()?);
+    let controllers = parts.next()?;
+    let path = parts.next()?;
     let (top, files): (_, &[&str]) = match controllers {
         // An empty list of controllers means cgroup v2. The next arm is for cgroup v1.
         "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
@@ -170,7 +171,8 @@ mod tests {
     #[test]
     fn the_machines_memory_is_found_when_the_unit_hides_meminfo() {
         let total = Some(16 * 1024 * MIB);
-        let (first, second) = (("proc/self/cgroup", "4:memory:/\n"), ("proc/self/cgroup", "0::/"));
+        let first = ("proc/self/cgroup", "4:memory:/\n");
+        let second = ("proc/self/cgroup", "0::/");
         let without = ("sys/fs/cgroup/memory/memory.limit_in_bytes", "9223372036854771712\n");
         let limit = ("sys/fs/cgroup/memory.max", "536870912\n");
         assert_eq!(system_with_total(&[second], total), Some(12 * 1024));

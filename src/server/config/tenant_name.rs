@@ -40,7 +40,8 @@ pub(super) fn is_valid(name: &str) -> bool {
 pub fn resolve_literal(name: &str) -> Vec<Tenant> {
     let Some(path) = name.strip_prefix("via:") else { return vec![Tenant::named(name)] };
     let tenant = |(at, _): (usize, &str)| {
-        let (certificate, user) = (&path[..at], LoginName::new(&path.as_bytes()[at + 1..])?);
+        let certificate = &path[..at];
+        let user = LoginName::new(&path.as_bytes()[at + 1..])?;
         // Only the name of a company CA's user can contain a slash.
         let is_certificate = !certificate.contains('/') || company_user(certificate).is_some();
         is_certificate.then(|| Tenant { user: Some(user), ..Tenant::named(certificate) })

@@ -111,7 +111,8 @@ fn local_node(settings: &Settings, cluster_id: Option<ClusterId>) -> LocalNode {
 }
 
 fn identity(settings: &Settings, cluster_id: Option<ClusterId>) -> Identity {
-    let (cluster, node) = (settings.cluster.clone(), settings.node.clone());
+    let cluster = settings.cluster.clone();
+    let node = settings.node.clone();
     Identity { cluster, cluster_id, node, id: settings.node_id() }
 }
 
@@ -194,7 +195,8 @@ pub(super) async fn assemble(
     .with_counters(Arc::clone(&counters))
     .with_http(http)
     .with_gossip(gossip.view());
-    let (log_path, samples) = (settings.data_dir.join("paxos.log"), Some(links.sample_links()));
+    let log_path = settings.data_dir.join("paxos.log");
+    let samples = Some(links.sample_links());
     let api = Arc::new(Api::with_peers(handle.clone(), Arc::clone(&metrics), log_path, samples));
     let options = ServerOptions {
         local: local_node(settings, cluster_id),

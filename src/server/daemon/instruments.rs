@@ -38,12 +38,14 @@ impl Instruments {
         let peers: Vec<&str> = settings.peers.iter().map(|peer| peer.name.as_str()).collect();
         counters.show_peers(peers.iter().copied());
         metrics.peers.show(&peers);
-        let (metrics, health) = (Arc::new(metrics), Arc::new(Health::new(stage)));
+        let metrics = Arc::new(metrics);
+        let health = Arc::new(Health::new(stage));
         if let Some(address) = settings.http {
             let pages = Pages { health: Arc::clone(&health), metrics: Arc::clone(&metrics) };
             if let Err(error) = health_http::start(address, pages, Arc::clone(&http)) {
                 warn!(%address, %error, "cannot start the HTTP thread for health and metrics");
-                let (address, problem) = (address.to_string(), Some(error.to_string()));
+                let address = address.to_string();
+                let problem = Some(error.to_string());
                 http.store(Some(Arc::new(HttpStatus { address, problem })));
             }
         }

@@ -53,7 +53,8 @@ impl SettingsReloader {
         links: &Arc<Peers>,
         clients: &Arc<Connections>,
     ) {
-        let (log, inbox) = (self.log.clone(), Arc::clone(&runner.inbox));
+        let log = self.log.clone();
+        let inbox = Arc::clone(&runner.inbox);
         let clients = Arc::clone(clients);
         let transports = [server.settings(), links.settings()].map(Arc::clone);
         let links = Arc::downgrade(links);

@@ -198,7 +198,8 @@ async fn serve(
     let startup = prepare(&settings, &instruments, progress, disk)?;
     let read = begun.elapsed() - waited;
     info!(waited = ?waited, took = ?read, "the log was read");
-    let (inbox, watchdog) = (Arc::clone(&startup.inbox), startup.watchdog.clone());
+    let inbox = Arc::clone(&startup.inbox);
+    let watchdog = startup.watchdog.clone();
     let keyring = Arc::clone(&startup.keyring);
     let assembled = Box::pin(assemble(&settings, startup, instruments, threads.server())).await?;
     let Assembled { handle, api, server, links, runner, contacts } = assembled;
@@ -275,7 +276,8 @@ fn listen_for(kind: SignalKind) -> Result<Signal, Failure> {
 /// The result appears in the log, the status and the metrics.
 async fn reload_on_sighup(mut hangup: Signal, keyring: Arc<Keyring>, live: SettingsReloader) {
     while hangup.recv().await.is_some() {
-        let (keyring, live) = (Arc::clone(&keyring), live.clone());
+        let keyring = Arc::clone(&keyring);
+        let live = live.clone();
         // Reloading does blocking file I/O, so keep it off the async runtime's threads.
         let reloaded =
             tokio::task::spawn_blocking(move || (keyring.reload().is_ok(), live.reload()));
@@ -293,7 +295,8 @@ mod tests {
     #[test]
     fn a_transient_error_in_reading_settings_allows_a_restart() {
         let unread = |kind: io::ErrorKind| {
-            let (path, source) = ("config.yaml".into(), kind.into());
+            let path = "config.yaml".into();
+            let source = kind.into();
             settings_failure(&SettingsError::Read { path, source }).code
         };
         assert_eq!(unread(io::ErrorKind::TimedOut), Code::Internal);

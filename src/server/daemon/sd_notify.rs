@@ -149,8 +149,10 @@ impl LogProgress {
     /// between reports grows up to `every`.
     pub(crate) fn new(notifier: Arc<Notifier>, every: Duration) -> Arc<LogProgress> {
         let pass = Pass { begins: BTreeMap::new(), bytes: 0, reported: None };
-        let (has_ended, step) = (AtomicBool::new(false), AtomicUsize::new(0));
-        let (percent, pass) = (AtomicU64::new(0), Mutex::new(pass));
+        let has_ended = AtomicBool::new(false);
+        let step = AtomicUsize::new(0);
+        let percent = AtomicU64::new(0);
+        let pass = Mutex::new(pass);
         Arc::new(LogProgress { notifier, every, has_ended, step, percent, pass })
     }
 

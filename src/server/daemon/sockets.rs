@@ -33,7 +33,8 @@ pub(super) fn bind_for_accounts(
     threads: &Threads,
 ) -> Option<AccountSocket> {
     let _polled_there = threads.workers().enter();
-    let (node, trust) = (settings.node.clone(), Arc::clone(keyring.trust()));
+    let node = settings.node.clone();
+    let trust = Arc::clone(keyring.trust());
     let bound =
         AccountSocket::bind(&settings.cluster, Host { node, trust, holdings: server.holdings() });
     bound

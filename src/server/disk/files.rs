@@ -320,7 +320,8 @@ mod tests {
         for (errno, is_of_disk) in [(Errno::MFILE, false), (Errno::NFILE, false), (Errno::IO, true)]
         {
             let log = LogError::Io { action: "open", path: "log".into(), source: errno.into() };
-            let (path, source) = ("store".into(), errno.into());
+            let path = "store".into();
+            let source = errno.into();
             let snapshot = SnapshotError::Io { action: "open", path, source };
             for text in [log.to_string(), snapshot.to_string()] {
                 assert_eq!(text.contains("check the disk"), is_of_disk, "{text}");

@@ -49,7 +49,8 @@ mod tests {
         let cases = [(99, 99, 20, Ok(())), (5, 99, 5, Err("read")), (8, 7, 7, Err("take"))];
         for (unreadable, refused, count, result) in cases {
             for is_large in [false, true] {
-                let (mut numbers, mut taken) = (0..20, Vec::new());
+                let mut numbers = 0..20;
+                let mut taken = Vec::new();
                 let read = || match numbers.next() {
                     Some(number) if number == unreadable => Err("read"),
                     number => Ok(number),

@@ -112,7 +112,8 @@ impl LogScrub {
 
     /// Creates another scrubber for the same log, for use on another thread.
     pub(super) fn clone_handle(&self) -> LogScrub {
-        let (shared, storage) = (Arc::clone(&self.shared), Arc::clone(&self.storage));
+        let shared = Arc::clone(&self.shared);
+        let storage = Arc::clone(&self.storage);
         LogScrub::new(shared, self.directory.clone(), self.owner.clone(), storage)
     }
 
@@ -246,7 +247,8 @@ mod tests {
 
     #[test]
     fn the_more_a_pass_reads_the_later_the_next_begins() {
-        let (mut pace, at) = (ScrubPace::default(), Duration::from_secs);
+        let mut pace = ScrubPace::default();
+        let at = Duration::from_secs;
         assert_eq!([100, 129, 130].map(|now| pace.is_due(at(now))), [false, false, true]);
         pace.finish_pass(1 << 20, at(130));
         assert_eq!([159, 160].map(|now| pace.is_due(at(now))), [false, true]);

@@ -50,7 +50,8 @@ impl Listen {
         let includes = |one: IpAddr, other: IpAddr| {
             one == other || (one.is_unspecified() && (one.is_ipv6() || other.is_ipv4()))
         };
-        let (one, other) = (self.address, other.address);
+        let one = self.address;
+        let other = other.address;
         one.port() != 0
             && one.port() == other.port()
             && (includes(one.ip(), other.ip()) || includes(other.ip(), one.ip()))

@@ -92,7 +92,8 @@ impl Pem {
     /// Returns the certificates that are allowed to sign and are currently valid. rustls checks
     /// neither condition for a trust anchor.
     pub(crate) fn signers(&self) -> Vec<CertificateDer<'static>> {
-        let (mut all, now) = (self.certificates().unwrap_or_default(), UnixTime::now().as_secs());
+        let mut all = self.certificates().unwrap_or_default();
+        let now = UnixTime::now().as_secs();
         all.retain(|one| {
             CertFields::of(one).is_some_and(|it| it.may_sign && it.validity.contains(&now))
         });
@@ -151,7 +152,8 @@ impl<V: ?Sized> Verifier<V> {
         revoked: Vec<RevocationList>,
         inner: impl FnOnce(RootCertStore) -> Option<Arc<V>>,
     ) -> Result<Self, String> {
-        let (mut authorities, mut roots) = (file.certificates()?, RootCertStore::empty());
+        let mut authorities = file.certificates()?;
+        let mut roots = RootCertStore::empty();
         // Remove revoked intermediate CAs from the trusted set. During a handshake, revocation is
         // checked only for certificates that the client sends. If a revoked intermediate stayed
         // trusted, a client could evade the check by not sending it.

@@ -67,7 +67,8 @@ pub enum Restriction {
 
 /// Returns the elements of an ASN.1 sequence or set, or `None` if it is malformed.
 fn parts(whole: AnyRef<'_>) -> Option<Vec<AnyRef<'_>>> {
-    let (mut reader, mut parts) = (SliceReader::new(whole.value()).ok()?, Vec::new());
+    let mut reader = SliceReader::new(whole.value()).ok()?;
+    let mut parts = Vec::new();
     while !reader.is_finished() {
         parts.push(AnyRef::decode(&mut reader).ok()?);
     }
@@ -101,7 +102,8 @@ fn extensions(field: AnyRef<'_>) -> Option<Vec<Extension<'_>>> {
     let mut all = Vec::new();
     for fields in parts(*parts(field)?.first()?)?.into_iter().filter_map(parts) {
         let is_critical = fields.get(1)?.decode_as().unwrap_or(false);
-        let (id, value) = (fields.first()?.value(), fields.last()?.value());
+        let id = fields.first()?.value();
+        let value = fields.last()?.value();
         all.push(Extension { id, is_critical, value });
     }
     Some(all)
@@ -141,7 +143,8 @@ impl<'a> CertFields<'a> {
         };
         let [from, until] = parts(validity)?[..] else { return None };
         let validity = seconds(from).unwrap_or(0)..=seconds(until)?;
-        let (serial, common_name) = (serial.value(), common_name(subject));
+        let serial = serial.value();
+        let common_name = common_name(subject);
         let extensions = extensions(*fields.last()?).unwrap_or_default();
         let is_ca = sequence(&extensions, BASIC_CONSTRAINTS)
             .and_then(|fields| fields.first()?.decode_as::<bool>().ok());

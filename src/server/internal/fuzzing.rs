@@ -120,7 +120,8 @@ pub fn http_requests(
     headers: Headers<'_>,
 ) -> [Result<(ClientRequest, Duration), Failure>; 4] {
     [read_get, read_put, read_delete, read_list].map(|read| {
-        let (key, body) = (key.clone(), Bytes::new());
+        let key = key.clone();
+        let body = Bytes::new();
         let call = read(Parts { key, body, query, headers, timeout: TIMEOUT_DEFAULT })?;
         Ok((call.request, call.timeout))
     })

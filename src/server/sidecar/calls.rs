@@ -85,7 +85,8 @@ pub(super) async fn serve(
     // The mutex `writer` ensures that responses are written one at a time. It also stores the
     // cluster ID that was last sent to the client, so that a new greeting can be sent when the ID
     // changes. A response that is waiting for the mutex already counts against `unread`.
-    let (writer, budget) = (&Mutex::new(announced), &limiter.budget);
+    let writer = &Mutex::new(announced);
+    let budget = &limiter.budget;
     let refusal = permit.as_ref().err();
     let respond = |(RequestFrame { id, timeout, client_request: mut call, .. }, body): (
         RequestFrame,
@@ -109,7 +110,8 @@ pub(super) async fn serve(
         if !is_poll {
             metrics.count_response(Interface::Socket, result.as_ref().err(), started.elapsed());
         }
-        let (origin, mut out) = (cluster.id(), Vec::new());
+        let origin = cluster.id();
+        let mut out = Vec::new();
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), &mut out);
         let chunks = unread.hold_in_chunks(&out.into());
         drop((result, call, body));
@@ -120,7 +122,8 @@ pub(super) async fn serve(
         }
         send_all(output, chunks).await.map_err(|_gone| Code::Interrupted.exit())
     };
-    let (decoder, memory) = (FrameDecoder::new(), &budget.requests);
+    let decoder = FrameDecoder::new();
+    let memory = &budget.requests;
     let requests = Requests { stdin, unread: Bytes::new(), decoder, memory };
     let requests = stream::try_unfold(requests, |mut requests| async move {
         let next = requests.next().await?;

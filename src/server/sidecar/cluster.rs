@@ -269,7 +269,8 @@ impl Cluster {
         let trouble = Some("no node has been contacted yet".to_owned());
         let state = Mutex::new(ClusterHealth { has_connected: false, trouble });
         let ssh_config = ssh_config.to_owned();
-        let (login, floor) = (ArcSwap::from_pointee(login), ArcSwap::default());
+        let login = ArcSwap::from_pointee(login);
+        let floor = ArcSwap::default();
         let (id, members, reload, has_response) = Default::default();
         let queries = Pool::new(Resource::Questions, QUERIES_MAX);
         Ok(Cluster {
@@ -333,13 +334,15 @@ impl Cluster {
         call: &mut ClientRequest,
         timeout: Duration,
     ) -> Result<Response, Failure> {
-        let (started, mut left) = (Instant::now(), timeout);
+        let started = Instant::now();
+        let mut left = timeout;
         // Holds the `unknown_outcome` error of an earlier attempt, whose write may have been
         // applied.
         let mut unknown = None;
         let sent_after = OnceLock::new();
         loop {
-            let (login, had_id) = (self.login.load_full(), call.request_id.is_some());
+            let login = self.login.load_full();
+            let had_id = call.request_id.is_some();
             let client = self.client_of(&login, user);
             let outcome = client.send_dated(call, &sent_after, left).await;
             // Record the ID of the cluster that responded. Only a success or a failed condition
@@ -439,7 +442,8 @@ impl Cluster {
     pub async fn keep(&self) {
         // `refused` is the retry state of new credentials. `last` is the time of the last query
         // for the cluster's id, and `listed` is the time of the next query for the member list.
-        let (mut refused, mut last) = (None, None::<Instant>);
+        let mut refused = None;
+        let mut last = None::<Instant>;
         let mut listed = Instant::now();
         let mut is_forced = false;
         loop {
@@ -554,7 +558,8 @@ impl Cluster {
 
     /// Queries a node for the cluster's health, connecting first if necessary.
     async fn check_health(&self) {
-        let (login, before) = (self.login.load_full(), self.state().trouble);
+        let login = self.login.load_full();
+        let before = self.state().trouble;
         self.has_response.store(false, Ordering::Relaxed);
         let mut health = HealthResult::of(&login.client, QUERY_TIMEOUT).await;
         // The sidecar was ready. Ask other nodes before one bad result makes it unready.
@@ -565,7 +570,8 @@ impl Cluster {
         if before.is_none() && !health.is_from_node() && self.has_response.load(Ordering::Relaxed) {
             return;
         }
-        let (is_connected, trouble) = (health.is_from_node(), health.trouble());
+        let is_connected = health.is_from_node();
+        let trouble = health.trouble();
         // Fetch the cluster's id before reporting readiness, because the etcd API may need it.
         if trouble.is_none() && self.floor().cluster.get().is_none() {
             Box::pin(self.fetch_cluster_id()).await;

@@ -200,7 +200,8 @@ mod tests {
 
     fn headers<'a>(if_match: &'a str, if_none_match: &'a str) -> Headers<'a> {
         let given = |text: &'a str| (text != "-").then_some(text.as_bytes());
-        let (if_match, if_none_match) = (given(if_match), given(if_none_match));
+        let if_match = given(if_match);
+        let if_none_match = given(if_none_match);
         Headers { if_match, if_none_match, idempotency_key: None }
     }
 

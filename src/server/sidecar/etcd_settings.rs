@@ -116,8 +116,8 @@ impl Values {
             ));
         }
         let tls = self.file("etcd-cert").zip(self.file("etcd-key")).map(|(certificate, key)| {
-            let (client_ca, client_crl) =
-                (self.file("etcd-client-ca"), self.file("etcd-client-crl"));
+            let client_ca = self.file("etcd-client-ca");
+            let client_crl = self.file("etcd-client-crl");
             TlsFiles { certificate, key, client_ca, client_crl }
         });
         let networks = self.optional(TRUST_NETWORK, |it| {
@@ -150,7 +150,8 @@ impl Values {
             if matches!(login, AuthSetting::Users(_)) { Access::Owner } else { settings.access };
         let port = Port { listens, networks, trusts_names, tls, login, advertised, members };
         let etcd_port = Some(port).filter(|port| !port.listens.is_empty());
-        let (etcd_socket, etcd_import) = (self.file("etcd-socket"), self.import()?);
+        let etcd_socket = self.file("etcd-socket");
+        let etcd_import = self.import()?;
         Ok(SidecarSettings { access, etcd_socket, etcd_port, etcd_import, ..settings })
     }
 
@@ -195,7 +196,8 @@ impl Values {
     /// Selects the authentication method, and refuses settings that would leave a port unprotected.
     fn login(&self, listens: &[Listen]) -> Result<AuthSetting, Failure> {
         let is_external = listens.iter().any(|it| it.is_tls && it.is_external());
-        let (auth, has_ca) = (self.given("etcd-auth"), self.is_on("etcd-client-ca"));
+        let auth = self.given("etcd-auth");
+        let has_ca = self.is_on("etcd-client-ca");
         match (auth.text.as_str(), self.file("etcd-users"), self.file("token-file")) {
             ("token", Some(users), _) => Ok(AuthSetting::Users(users)),
             ("token", None, Some(token)) => Ok(AuthSetting::Token(token)),

@@ -216,7 +216,9 @@ impl Http {
             conditions::check_untagged(conditions, route.method == "GET")
                 .map_err(ErrorResponse::of_precondition)?;
         }
-        let (body, query, timeout) = (request.body().clone(), query_of(request), self.timeout);
+        let body = request.body().clone();
+        let query = query_of(request);
+        let timeout = self.timeout;
         let parts = Parts { key: key.clone(), body, query, headers: conditions, timeout };
         let served = match (route.read)(parts)? {
             Routed::Call(call) => self.call((call, &key), conditions, request).await,
@@ -263,10 +265,12 @@ impl Http {
             Some(waits) if !is_short => Some(waits.enter(&Tenant::default()).await?),
             _ => None,
         };
-        let (cluster, limiter) = (Arc::clone(&self.pages.cluster), Arc::clone(&self.room));
+        let cluster = Arc::clone(&self.pages.cluster);
+        let limiter = Arc::clone(&self.room);
         let context =
             streams::Context { cluster, limiter, unread: self.unread(request), timeout, _permit };
-        let (body, revoked) = (request.body().clone(), self.token_replaced(request));
+        let body = request.body().clone();
+        let revoked = self.token_replaced(request);
         let response = streams::respond(context, recipe, style, body, revoked).await?;
         Ok(if has_events { with_header(response, header::VARY, "Accept") } else { response })
     }
@@ -281,7 +285,8 @@ impl Http {
         conditions: Headers<'_>,
         request: &Request,
     ) -> Result<Response, ErrorResponse> {
-        let (_permit, unread) = (self.room.enter_for(&call.request)?, self.unread(request));
+        let _permit = self.room.enter_for(&call.request)?;
+        let unread = self.unread(request);
         let is_raw = matches!(call.request, data::Request::Get { .. })
             && (is_raw || !prefers(request.headers(), JSON, RAW));
         let terms = RequestLimits::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
@@ -479,7 +484,8 @@ pub fn header_refusals(lines: &[u8]) -> Vec<Failure> {
     let _either = prefers(&headers, JSON, RAW);
     let [if_match, if_none_match] =
         [header::IF_MATCH, header::IF_NONE_MATCH].map(|name| list_of(&headers, &name));
-    let (if_match, if_none_match) = (if_match.as_deref(), if_none_match.as_deref());
+    let if_match = if_match.as_deref();
+    let if_none_match = if_none_match.as_deref();
     let given = Headers { if_match, if_none_match, idempotency_key: None };
     let body = framing::refusal(&Method::PUT, &headers).map(|(_, why)| Failure::usage(why, "none"));
     let read = conditions::is_cached(given, b"k", 7).err();

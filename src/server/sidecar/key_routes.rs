@@ -55,7 +55,8 @@ impl HttpCall {
 
 pub(crate) fn read_get(parts: Parts<'_>) -> Result<HttpCall, Failure> {
     let query = Query::read(parts.query, &["revision", "consistency", "raw", "timeout"])?;
-    let (consistency, at) = (consistency(&query)?, at(&query)?);
+    let consistency = consistency(&query)?;
+    let at = at(&query)?;
     let request = Request::Get { key: parts.key, consistency, at }.into();
     Ok(HttpCall {
         is_raw: query.switch("raw")?,

@@ -144,7 +144,8 @@ async fn send_above(
     request: &mut ClientRequest,
     timeout: Duration,
 ) -> Result<Response, Failure> {
-    let (least, started) = (floor.revision(), Instant::now());
+    let least = floor.revision();
+    let started = Instant::now();
     floor.apply_to(&mut request.request);
     let mut outcome = cluster.request(user, request, timeout).await;
     // A read with `Consistency::Local` may be served by a lagging node. For a get or a list,

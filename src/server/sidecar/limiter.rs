@@ -204,7 +204,8 @@ mod tests {
     #[tokio::test]
     async fn a_full_limiter_rejects_requests_and_can_be_drained() {
         let limiter = RequestLimiter::new(2, Gauge::default());
-        let (first, second) = (limiter.enter().unwrap(), limiter.enter().unwrap());
+        let first = limiter.enter().unwrap();
+        let second = limiter.enter().unwrap();
         assert_eq!(limiter.enter().unwrap_err().code, Code::Busy);
         assert_eq!(limiter.taken.get(), 2);
         drop(first);
@@ -216,7 +217,8 @@ mod tests {
 
     #[test]
     fn only_renewals_and_releases_are_admitted_during_a_shutdown() {
-        let (limiter, lease) = (RequestLimiter::new(2, Gauge::default()), LeaseId(7));
+        let limiter = RequestLimiter::new(2, Gauge::default());
+        let lease = LeaseId(7);
         limiter.closing.cancel();
         let requests =
             [Request::RenewLease(lease), Request::RevokeLease(lease), Request::ListLeases];

@@ -102,7 +102,8 @@ impl Listing<'_> {
         self.scan.after = items.last().map(|last| Bytes::copy_from_slice(&last.key));
         self.scan.limit = self.scan.limit.map(|left| left.saturating_sub(items.len() as u64));
         let is_last = !more || items.is_empty() || self.scan.limit == Some(0);
-        let (mut out, mut row) = (ResponseBuffer::new(self.unread), Vec::new());
+        let mut out = ResponseBuffer::new(self.unread);
+        let mut row = Vec::new();
         if is_json && is_first {
             out.push(format!("{{\"ok\":true,\"revision\":{revision},\"items\":[").as_bytes());
         }

@@ -201,7 +201,8 @@ impl Metrics {
         file: &'static str,
         consequence: &'static str,
     ) -> impl FnMut(Option<String>) + use<> {
-        let (gauge, mut logged) = (self.etcd_reloads.get_or_create_owned(&[("file", file)]), None);
+        let gauge = self.etcd_reloads.get_or_create_owned(&[("file", file)]);
+        let mut logged = None;
         move |fault| {
             gauge.set(fault.is_none().into());
             if logged != fault

@@ -115,7 +115,9 @@ pub(crate) async fn run_until(
     let pages = Pages { cluster: Arc::clone(&cluster), metrics: Arc::clone(&metrics) };
     let waits = || WaitPermits::within(settings.connections_max);
     let http = |token_file| {
-        let (pages, limiter, timeout) = (pages.clone(), Arc::clone(&limiter), settings.timeout);
+        let pages = pages.clone();
+        let limiter = Arc::clone(&limiter);
+        let timeout = settings.timeout;
         let http = Http { pages, room: limiter, timeout, token_file };
         Arc::new(ListenerService { http, waits: Arc::new(waits()) })
     };

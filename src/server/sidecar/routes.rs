@@ -151,7 +151,8 @@ fn under(method: &'static str, path: &'static str, read: Parser) -> Route {
 
 /// Returns the routes that match `path` (one per method), and the decoded key from the path.
 pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
-    let (mut routes, mut key) = (Vec::new(), "");
+    let mut routes = Vec::new();
+    let mut key = "";
     for route in Kind::ALL.iter().flat_map(|kind| routes_of(*kind)) {
         let rest = path.strip_prefix(route.path);
         let rest = rest.and_then(|rest| rest.strip_prefix('/').or(rest.is_empty().then_some(rest)));
@@ -171,7 +172,9 @@ pub fn refusals(path: &str, query: &str, body: &[u8]) -> Vec<Failure> {
         Err(failure) => return vec![failure],
     };
     let read = |route: &Route| {
-        let (key, headers, timeout) = (key.clone(), Default::default(), Duration::from_secs(1));
+        let key = key.clone();
+        let headers = Default::default();
+        let timeout = Duration::from_secs(1);
         let parts = Parts { key, body: Bytes::copy_from_slice(body), query, headers, timeout };
         match (route.read)(parts)? {
             Routed::Call(call) => call.request.check(),

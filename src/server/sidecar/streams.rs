@@ -108,7 +108,8 @@ impl KvClient for Requests<'_> {
                 let hint = "reconnect, and read events as they arrive";
                 Failure::new(Code::Interrupted, "the client reads the stream too slowly", hint)
             })?;
-            let (call, limits) = (&mut request.into(), RequestLimits::of_stream(timeout));
+            let call = &mut request.into();
+            let limits = RequestLimits::of_stream(timeout);
             let (response, reserved) = Box::pin(limiter.budget.send(cluster, call, limits)).await?;
             *lock(&self.unprinted) = reserved;
             Ok(response)
@@ -288,13 +289,16 @@ pub(super) async fn respond(
     if let Recipe::Take(plan, lease) = recipe {
         return respond_to_lock(context, plan, lease).await;
     }
-    let ((output, mut messages), (begun, has_begun)) = (mpsc::channel(1), oneshot::channel());
-    let (input, begun) = (Mutex::new(Some(body)), Mutex::new(Some(begun)));
+    let (output, mut messages) = mpsc::channel(1);
+    let (begun, has_begun) = oneshot::channel();
+    let input = Mutex::new(Some(body));
+    let begun = Mutex::new(Some(begun));
     let is_single_response = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
     // The recipe runs in a separate task, because a stream outlasts this future.
     tokio::spawn(async move {
         let requests = &Requests { context: &context, socket: None, unprinted: Mutex::default() };
-        let (console, limiter) = (HttpConsole { requests, input, output, begun }, &context.limiter);
+        let console = HttpConsole { requests, input, output, begun };
+        let limiter = &context.limiter;
         let running = command::run(requests, &recipe, style, &console);
         // A shutdown cancels an endless recipe, which gives `None`, but waits for any other recipe.
         let ended = match (!is_endless(&recipe)).then(|| limiter.enter_unlimited()) {

@@ -89,8 +89,8 @@ impl Sessions for Verbs {
     fn start(&self, session: ExecSession) {
         let verbs = self.clone();
         tokio::spawn(async move {
-            let (output, unread) =
-                (session.output.clone(), verbs.limiter.budget.responses.client());
+            let output = session.output.clone();
+            let unread = verbs.limiter.budget.responses.client();
             tokio::select! {
                 () = verbs.serve(session, &unread) => {}
                 () = unread.blocks_others() => output.cut_off(),
@@ -153,7 +153,8 @@ impl Verbs {
             Err((failure, format)) => (Err(failure), format),
         };
         let permit = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
-        let (closing, mut recipe_exit) = (&self.limiter.closing, None);
+        let closing = &self.limiter.closing;
+        let mut recipe_exit = None;
         // The result is the exit status, or `None` to close the socket without one.
         let result = match (request, &permit) {
             (Err(failure), _) => Err(failure),
@@ -229,8 +230,10 @@ impl Verbs {
     }
 
     fn context(&self, timeout: Duration, unread: &Arc<Account>) -> streams::Context {
-        let (cluster, limiter) = (Arc::clone(&self.cluster), Arc::clone(&self.limiter));
-        let (unread, timeout) = (Arc::clone(unread), timeout.min(TIMEOUT_MAX));
+        let cluster = Arc::clone(&self.cluster);
+        let limiter = Arc::clone(&self.limiter);
+        let unread = Arc::clone(unread);
+        let timeout = timeout.min(TIMEOUT_MAX);
         streams::Context { cluster, limiter, unread, timeout, _permit: None }
     }
 
@@ -279,8 +282,10 @@ impl Verbs {
         unread: &'a Arc<Account>,
     ) -> Option<Listing<'a>> {
         let Verb::Data(args) = &line.verb else { return None };
-        let (scan, format) = (args.listing()?.clone(), line.format.unwrap_or_default());
-        let (cluster, budget) = (&*self.cluster, &self.limiter.budget);
+        let scan = args.listing()?.clone();
+        let format = line.format.unwrap_or_default();
+        let cluster = &*self.cluster;
+        let budget = &self.limiter.budget;
         let listing = Listing { cluster, budget, unread, scan, format };
         (line.timeout <= TIMEOUT_MAX).then_some(listing)
     }
@@ -450,8 +455,8 @@ async fn relay(
     memory: &Arc<Account>,
     batch: Option<&Batch<'_>>,
 ) -> Option<u8> {
-    let (backlog, (queue, mut queued)) =
-        (memory.child(usize::MAX, SMALL_BYTES), mpsc::channel(RELAYED_CHUNKS_MAX));
+    let backlog = memory.child(usize::MAX, SMALL_BYTES);
+    let (queue, mut queued) = mpsc::channel(RELAYED_CHUNKS_MAX);
     let receiving = async {
         loop {
             let held = |bytes: Bytes| backlog.has_capacity().then(|| backlog.hold(bytes.into()));

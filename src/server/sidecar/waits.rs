@@ -115,7 +115,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_one_request_waits_for_a_permit() {
-        let (waits, app) = (WaitPermits::within(1), Tenant::default());
+        let waits = WaitPermits::within(1);
+        let app = Tenant::default();
         let first = waits.try_enter(&app).unwrap();
         let mut second = Box::pin(waits.enter(&app));
         assert!((&mut second).now_or_never().is_none());

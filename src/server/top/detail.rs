@@ -17,7 +17,8 @@ use ratatui::widgets::{Paragraph, Widget};
 const LABEL: usize = 12;
 
 pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
-    let (mut lines, height) = (lines(view, area.width), usize::from(area.height));
+    let mut lines = lines(view, area.width);
+    let height = usize::from(area.height);
     view.lower_scroll = view.lower_scroll.min(lines.len().saturating_sub(height));
     let shown: Vec<_> = lines.drain(view.lower_scroll..).take(height).collect();
     Paragraph::new(shown).render(area, buffer);
@@ -98,7 +99,8 @@ impl Page {
         self.field("bytes", &grouped(key.bytes as u64));
         let labels = std::iter::once("changed").chain(std::iter::repeat(""));
         for (PastChange { revision, age_seconds, user }, label) in key.changes.iter().zip(labels) {
-            let (ago, revision) = (age(*age_seconds), grouped(*revision));
+            let ago = age(*age_seconds);
+            let revision = grouped(*revision);
             self.field(label, &format!("{ago} ago by {user}, revision {revision}"));
         }
         key.lease.iter().for_each(|lease| self.lease(lease));

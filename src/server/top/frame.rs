@@ -80,7 +80,8 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
         let help = Paragraph::new(HELP)
             .block(Block::bordered().title(" help ").padding(Padding::horizontal(1)));
         let lines = HELP.lines().count() as u16;
-        let (width, height) = (area.width.min(72), area.height.min(lines + 2));
+        let width = area.width.min(72);
+        let height = area.height.min(lines + 2);
         let area = Rect::new((area.width - width) / 2, (area.height - height) / 2, width, height);
         Clear.render(area, &mut buffer);
         help.render(area, &mut buffer);
@@ -142,7 +143,8 @@ pub(super) fn headline_status(report: &Report) -> &StatusReport {
 fn health_line(view: &View) -> Line<'static> {
     let label = |text: &str, colour| Span::raw(format!(" {text} ")).fg(colour).bold().reversed();
     if let Some(failure) = &view.failure {
-        let (since, why) = (time_of_day(view.refreshed_at), one_line(&failure.message));
+        let since = time_of_day(view.refreshed_at);
+        let why = one_line(&failure.message);
         return Line::from(vec![
             label("NO RESPONSE", Color::Red),
             format!(" since {since}: {why}").into(),

@@ -55,10 +55,12 @@ impl Grid<'_> {
             _ => Span::raw(name.to_string()),
         };
         let head: Vec<Span<'_>> = self.head.iter().map(mark).collect();
-        let (mut widths, mut left) = (Vec::new(), usize::from(area.width));
+        let mut widths = Vec::new();
+        let mut left = usize::from(area.width);
         for column in 0..head.len() {
             let cells = self.rows.iter().chain([&head]).map(|row| row[column].width());
-            let (widest, is_last) = (cells.max().unwrap_or(0), column + 1 == head.len());
+            let widest = cells.max().unwrap_or(0);
+            let is_last = column + 1 == head.len();
             let usual = if is_last { left } else { COLUMN_MAX.min(left * 2 / 3) };
             let width = match self.first_max {
                 Some(first_max) if column == 0 => widest.min(first_max),

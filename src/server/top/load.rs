@@ -47,7 +47,8 @@ impl Load {
 
     /// Records the samples of a report, and adds a data point if any node has a new interval.
     pub(super) fn add(&mut self, report: &Report) {
-        let (mut before, mut is_new) = (std::mem::take(&mut self.nodes), false);
+        let mut before = std::mem::take(&mut self.nodes);
+        let mut is_new = false;
         for sample in report.samples() {
             let known = before.remove(&sample.status.node);
             // `at_seconds` comes from a monotonic clock, so a lower value means that the node has
@@ -79,7 +80,8 @@ impl Load {
 
 impl Interval {
     fn between(old: &Sample, new: &Sample) -> Interval {
-        let (reads, writes) = (new.reads.since(&old.reads), new.writes.since(&old.writes));
+        let reads = new.reads.since(&old.reads);
+        let writes = new.writes.since(&old.writes);
         let seconds = new.at_seconds - old.at_seconds;
         Interval {
             requests_per_second: (reads.count() + writes.count()) / seconds,
@@ -115,7 +117,8 @@ fn p99<'a>(histograms: impl Iterator<Item = &'a Latencies>) -> Option<f64> {
     for (bound, count) in histograms.flat_map(|histogram| &histogram.buckets) {
         *merged.entry(*bound).or_default() += *count as f64;
     }
-    let (mut rank, mut lower) = (merged.values().sum::<f64>() * 0.99, 0.0);
+    let mut rank = merged.values().sum::<f64>() * 0.99;
+    let mut lower = 0.0;
     for (bound, count) in merged {
         let upper = bound as f64 / 1e6;
         if count > 0.0 && rank <= count {

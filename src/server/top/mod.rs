@@ -111,7 +111,8 @@ async fn event_loop<S: Screen>(
             source.report(&query).await
         }))
     };
-    let (mut painter, mut requested) = (Painter::default(), view.query.clone());
+    let mut painter = Painter::default();
+    let mut requested = view.query.clone();
     let mut next = fetch(requested.clone(), REFRESH_INTERVAL);
     loop {
         // Keep polling `next`, which fetches the next report, while the frame is written. Other

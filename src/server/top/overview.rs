@@ -137,7 +137,8 @@ struct Member<'a> {
 }
 
 fn members(view: &View) -> Grid<'static> {
-    let (report, by) = (&view.report, view.sorted_by(&SORTS));
+    let report = &view.report;
+    let by = view.sorted_by(&SORTS);
     let status = &report.leader_or_self().status;
     let newest = match status.leader {
         Some(_) => status.chosen_slot,
@@ -145,7 +146,8 @@ fn members(view: &View) -> Grid<'static> {
     };
     let mut members: Vec<Member<'_>> = Vec::new();
     for listed in &status.members {
-        let (sample, interval) = (report.sample_of(&listed.name), view.load.of(&listed.name));
+        let sample = report.sample_of(&listed.name);
+        let interval = view.load.of(&listed.name);
         let chosen = listed.chosen_slot.max(sample.map(|it| it.status.chosen_slot));
         let lag = if listed.roles.is_empty() {
             None

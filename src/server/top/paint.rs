@@ -85,7 +85,8 @@ fn styled_line(cells: &[Cell], has_colours: bool) -> String {
     const PLAIN: (Color, Modifier) = (Color::Reset, Modifier::empty());
     let is_used = |cell: &Cell| cell.symbol() != " " || cell.modifier.contains(Modifier::REVERSED);
     let used = cells.iter().rposition(is_used).map_or(0, |last| last + 1);
-    let (mut line, mut current) = (String::new(), PLAIN);
+    let mut line = String::new();
+    let mut current = PLAIN;
     for cell in shown(&cells[..used]) {
         let style = (if has_colours { cell.fg } else { Color::Reset }, cell.modifier);
         if style != current {

@@ -54,7 +54,8 @@ impl View {
 
     /// Returns the index of the selected row, or `None` if the tab has no selectable rows.
     pub(super) fn selected(&self) -> Option<usize> {
-        let (keys, locks) = (self.report.keys.as_ref(), self.report.locks.as_ref());
+        let keys = self.report.keys.as_ref();
+        let locks = self.report.locks.as_ref();
         let rows = match self.query.tab {
             Tab::Overview | Tab::Protocol | Tab::Users => 0,
             Tab::Keys => keys.map_or(0, |it| it.rows.len()),

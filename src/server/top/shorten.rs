@@ -47,7 +47,8 @@ pub(super) fn distinct(names: &[&str], columns: usize) -> Vec<String> {
     // a group of such names only into smaller groups. Four are enough unless the keys were crafted
     // to look alike.
     const ROUNDS_MAX: usize = 4;
-    let (front, available) = (columns / 3, columns.saturating_sub(1));
+    let front = columns / 3;
+    let available = columns.saturating_sub(1);
     let without_middle = |name: &&str| match width(name) <= columns {
         true => (*name).to_owned(),
         false => format!("{}…{}", head(name, front), tail(name, available - front)),

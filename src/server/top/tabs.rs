@@ -58,10 +58,12 @@ pub(super) fn keys(view: &mut View, area: Rect, buffer: &mut Buffer) {
         prefix => format!(" under {}", one_line(prefix)),
     };
     let first = if keys.more { "the first " } else { "" };
-    let (count, revision) = (counted(keys.rows.len() as u64, "key"), grouped(keys.revision));
+    let count = counted(keys.rows.len() as u64, "key");
+    let revision = grouped(keys.revision);
     Line::raw(format!("{first}{count}{which} at revision {revision}")).render(above, buffer);
     let cells = |row: &KeyRow| {
-        let (revision, bytes) = (grouped(row.revision), grouped(row.bytes as u64));
+        let revision = grouped(row.revision);
+        let bytes = grouped(row.bytes as u64);
         // Show the full key if the node sent it. `row.key` may be truncated, so long keys that
         // differ only near the end would look the same.
         let key = row.whole_key_base64.as_ref().map(|_| visible(&row.whole_key()));
@@ -96,7 +98,8 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let (contenders, leases) = view.lock_rows();
     let contender = |row: &&Contender| {
         let [user, age, note] = holder_cells(&row.holder);
-        let (token, left) = (cell(row.token.to_string()), seconds(row.remaining_seconds));
+        let token = cell(row.token.to_string());
+        let left = seconds(row.remaining_seconds);
         vec![cell(&row.lock), position_cell(row), user, age, left, token, cell(&row.value), note]
     };
     let lease = |row: &&LeaseRow| {
@@ -131,7 +134,8 @@ pub(super) fn users(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let notes: Vec<_> = report.notes().map(Line::raw).collect();
     let [above, table] = split(notes.len() as u16, area);
     Paragraph::new(notes).yellow().render(above, buffer);
-    let (column, mut rows) = (view.sorted_by(&HEAD), Vec::from_iter(&report.users));
+    let column = view.sorted_by(&HEAD);
+    let mut rows = Vec::from_iter(&report.users);
     let figure = |row: &UserRow| match column {
         "CONNS" => row.connections,
         "WATCHES" => row.watches,

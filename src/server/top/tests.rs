@@ -94,7 +94,8 @@ fn with_lists(mut view: View, text: &str) -> View {
         revision: 100 - n,
         whole_key_base64: None,
     };
-    let (prefix, rows) = ("services/".to_owned(), (1..=3).map(row).collect());
+    let prefix = "services/".to_owned();
+    let rows = (1..=3).map(row).collect();
     view.report.keys = Some(Keys { prefix, revision: 4_711, more: false, rows });
     let contender = |place: usize| Contender {
         lock: "nightly".to_owned(),
@@ -137,8 +138,8 @@ fn shown(view: &mut View, (columns, rows): (u16, u16)) -> String {
 #[track_caller]
 fn assert_frame(name: &str, view: &mut View, size: (u16, u16)) {
     let file = format!("tests/golden/top/{name}-{}x{}.txt", size.0, size.1);
-    let (path, frame) =
-        (Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file), shown(view, size));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
+    let frame = shown(view, size);
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(&path, &frame).unwrap();
     }
@@ -154,7 +155,8 @@ fn a_healthy_cluster_under_load() {
 
 #[test]
 fn a_cluster_without_a_quorum_says_why_and_what_to_do() {
-    let (mut view, mut alone) = (view(), report(11));
+    let mut view = view();
+    let mut alone = report(11);
     alone.peers.clear();
     alone.node.failures = 341;
     let status = &mut alone.node.status;
@@ -296,7 +298,8 @@ fn rates_and_percentiles_come_from_the_last_interval_and_survive_a_restart() {
 
 #[test]
 fn only_lines_that_changed_are_sent_and_no_color_leaves_out_colours() {
-    let (mut view, mut painter) = (view(), Painter::default());
+    let mut view = view();
+    let mut painter = Painter::default();
     assert!(painter.changes(&mut view, (80, 24)).contains(";32m"));
     assert_eq!(painter.changes(&mut view, (80, 24)), "\x1b[24;80H");
     view.query.no_color = true;

@@ -127,7 +127,8 @@ fn remove_keys(directory: &Path, cluster: &str) -> io::Result<Vec<PathBuf>> {
         let ours = Vec::from_iter(names.iter().filter(|it| !is_kept(it)).map(String::as_str));
         remove_known(Confined::open_own(folder), &ours)
     };
-    let (people, mut left) = (directory.join(supplied::PEOPLE), Vec::new());
+    let people = directory.join(supplied::PEOPLE);
+    let mut left = Vec::new();
     if kept.iter().any(|file| file.starts_with(&people)) {
         let entries = fs::read_dir(&people)?.flatten();
         let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -159,7 +160,8 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
     let ours = key_names().iter().any(|name| is_ours(&cluster.keys_dir.join(name)));
     let by_bundle = match keys::owner(&cluster.keys_dir) {
         Ok(Some(found)) if found != *name => {
-            let (directory, wanted) = (cluster.keys_dir.clone(), name.clone());
+            let directory = cluster.keys_dir.clone();
+            let wanted = name.clone();
             return Err(Failure::from(KeysError::OtherCluster { directory, found, wanted }));
         }
         owner => matches!(owner, Ok(Some(_))),
@@ -190,7 +192,8 @@ fn remove_sidecars(
 ) -> Result<Vec<Failure>, Failure> {
     // Continue even if the cluster's keys cannot be opened. They serve only to check that a sidecar
     // belongs to this cluster, and the sidecar's installation record can also show that.
-    let (keys, mut failures) = (cluster.open_keys().ok().flatten(), Vec::new());
+    let keys = cluster.open_keys().ok().flatten();
+    let mut failures = Vec::new();
     for sidecar in Sidecar::all(cluster).map_err(|why| failures.push(why)).unwrap_or_default() {
         on_step(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;
         let removed = remove_from_host(cluster, &sidecar, keys.as_ref());

@@ -106,7 +106,8 @@ fn must_have_same_identities(
         let found = cluster.inspect(node).ok()?;
         (found.log || found.running.is_some()).then(|| {
             let KnownMember { name, id, address, .. } = member;
-            let (other_id, other_address) = (node.id.0, node.address());
+            let other_id = node.id.0;
+            let other_address = node.address();
             format!("{name} has id {id} at {address}, not id {other_id} at {other_address}")
         })
     };
@@ -135,10 +136,13 @@ fn inventory_mismatch(cluster: &Cluster, why: &str) -> Failure {
 /// * A data directory belongs to a cluster with the same name but different keys.
 /// * `unseen` is not empty. It lists members that could not be located and may still be running.
 fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<(), Failure> {
-    let (name, nodes) = (&cluster.topology.cluster, &cluster.topology.nodes);
+    let name = &cluster.topology.cluster;
+    let nodes = &cluster.topology.nodes;
     let owners = in_parallel(nodes, |node| owner(cluster, &NodePaths::of(node)));
     let own_root = || std::fs::read(cluster.keys_dir.join(identity::ROOT)).unwrap_or_default();
-    let (mut foreign, mut roots, mut runs) = (Vec::new(), BTreeSet::new(), false);
+    let mut foreign = Vec::new();
+    let mut roots = BTreeSet::new();
+    let mut runs = false;
     // Hosts that cannot be inspected can be skipped here, because a later step of `destroy` will
     // fail on them.
     for (node, (found, owner)) in nodes.iter().zip(owners).filter_map(|(n, o)| Some((n, o.ok()?))) {
@@ -167,7 +171,8 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     }
     let mut doubts = Vec::new();
     if !foreign.is_empty() {
-        let (state, nodes) = (if runs { "runs" } else { "has data" }, foreign.join(", "));
+        let state = if runs { "runs" } else { "has data" };
+        let nodes = foreign.join(", ");
         doubts.push(format!(
             "cluster {name} {state} ({nodes}) but uses different keys: {} lacks its CAs",
             cluster.keys_dir.display()

@@ -123,7 +123,8 @@ fn learner_shortage(
     let (holding, behind): (Vec<&StatusReport>, Vec<&StatusReport>) = responding.partition(holds);
     let slots = behind.iter().map(|status| status.applied_slot.min(status.durable_slot)).sum();
     let transfers = behind.iter().filter_map(|status| status.snapshot_transfer.as_ref());
-    let (holding, bytes) = (holding.len(), transfers.map(|t| t.received_bytes).sum());
+    let holding = holding.len();
+    let bytes = transfers.map(|t| t.received_bytes).sum();
     (holding < needed).then_some(LearnerShortage {
         dropped,
         holding,

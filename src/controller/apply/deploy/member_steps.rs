@@ -73,7 +73,8 @@ impl Deployer<'_> {
         let name = node.name.clone();
         match action {
             Action::AddMember => {
-                let (id, address) = (node.id, node.address());
+                let id = node.id;
+                let address = node.address();
                 let manager = self.manager()?;
                 manager.change(MemberChange::Add { name: name.clone(), id, address })?;
                 if node.role_set() != RoleSet::default() {
@@ -151,7 +152,8 @@ impl Deployer<'_> {
         reachable.retain(|node| {
             self.facts.nodes.get(&node.name).is_some_and(|found| found.unreachable.is_none())
         });
-        let (manager, keys) = (KeyManager::of(self.cluster), self.issuer.keys());
+        let manager = KeyManager::of(self.cluster);
+        let keys = self.issuer.keys();
         let delivered = in_parallel(&reachable, |node| manager.deliver_to(keys, node, None, false));
         self.faults.extend(delivered.into_iter().filter_map(Result::err).map(Failure::from));
         self.publish_bundle(on_step)
@@ -160,7 +162,8 @@ impl Deployer<'_> {
     /// Starts a joining node. A node without a log first gets a genesis file, which tells it to
     /// create an empty log for this cluster.
     fn start_new(&mut self, node: &NodeSpec) -> Result<(), Failure> {
-        let (cluster, paths) = (self.cluster, NodePaths::of(node));
+        let cluster = self.cluster;
+        let paths = NodePaths::of(node);
         let found = cluster.inspect(node)?;
         if !found.log && !found.genesis {
             if found.running.is_some() {

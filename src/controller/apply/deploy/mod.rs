@@ -104,7 +104,8 @@ pub(crate) fn apply(
     if let Some(blocker) = plan.fatal_blocker() {
         return Err(blocker.to_failure());
     }
-    let (first, mut steps) = (plan.steps.first(), plan.steps.as_slice());
+    let first = plan.steps.first();
+    let mut steps = plan.steps.as_slice();
     if let Some(step) = first.filter(|step| step.action == Action::CreateKeys) {
         on_step(&step.to_string())?;
         steps = &steps[1..];
@@ -322,7 +323,8 @@ impl<'a> Deployer<'a> {
     /// return to it. Unlike `upgrade`, this does not record the new binary as the target of later
     /// deployments.
     fn keep_replaced_program(&mut self, on_step: StepCallback<'_>) -> Result<(), Failure> {
-        let (cluster, nodes) = (self.cluster, download_sources(self.cluster, self.facts));
+        let cluster = self.cluster;
+        let nodes = download_sources(self.cluster, self.facts);
         let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
         let new = Program::of(&cluster.executable(Some(state), nodes[0].0))?;
         let kept = match FetchedBinary::from_hosts(cluster, nodes)? {
@@ -360,7 +362,8 @@ impl<'a> Deployer<'a> {
     /// Creates each node's key on its host, and certifies it. This must happen before any
     /// credentials are installed, because each node gets the peer certificates of all nodes.
     fn certify(&self, nodes: &[&NodeSpec]) -> Result<Vec<Result<(), Failure>>, Failure> {
-        let (host, now) = (&self.cluster.host, SystemTime::now());
+        let host = &self.cluster.host;
+        let now = SystemTime::now();
         let mut certified = KeyManager::of(self.cluster).certify_nodes(
             nodes,
             |node| host.ensure_node_key(&NodePaths::of(node), &node.name).map(Some),

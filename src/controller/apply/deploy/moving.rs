@@ -95,7 +95,8 @@ impl Deployer<'_> {
     /// Distributes the new addresses before the `Move` steps run, so that the nodes can find each
     /// other.
     pub(super) fn prepare_moves(&mut self, steps: &[Step]) -> Result<(), Failure> {
-        let (cluster, facts) = (self.cluster, self.facts);
+        let cluster = self.cluster;
+        let facts = self.facts;
         let moves = steps.iter().filter(|step| matches!(step.action, Action::Move(_)));
         let moving: Vec<&String> = moves.flat_map(|step| &step.nodes).collect();
         if moving.is_empty() {
@@ -141,7 +142,8 @@ impl Deployer<'_> {
 
     /// Moves a node to its address in the inventory, and records that address in the log.
     pub(super) fn move_member(&mut self, node: &NodeSpec) -> Result<(), Failure> {
-        let (name, address) = (node.name.clone(), node.address());
+        let name = node.name.clone();
+        let address = node.address();
         let change = MemberChange::Address { name, address };
         let found = self.facts.nodes.get(&node.name).cloned().unwrap_or_default();
         if self.facts.needs_join(&node.name, &found) {

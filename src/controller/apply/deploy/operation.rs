@@ -98,7 +98,8 @@ impl Operation {
 
     /// Reads the operation of a run. Fails if the run cannot be resumed.
     pub(super) fn of(run: &Run) -> Result<Operation, Failure> {
-        let (id, first) = (&run.id, run.words.first());
+        let id = &run.id;
+        let first = run.words.first();
         let program = first.cloned().unwrap_or_default();
         let binary = run.words.get(1).map(PathBuf::from);
         let (revision, other_args) = from_args(&run.words);
@@ -180,11 +181,15 @@ mod tests {
 
     #[test]
     fn every_operation_has_its_released_form_in_the_journal() {
-        let (remove, replace) = (owned(&["n4", "n5"]), owned(&["n2"]));
+        let remove = owned(&["n4", "n5"]);
+        let replace = owned(&["n2"]);
         let members = MemberOptions { remove, purge: true, replace, is_resumed: true };
         let deploy = Operation::Deploy(DeployOptions { limit: Some("n*".to_owned()), members });
-        let (program, binary) = (|| "0.1.0-ab".to_owned(), || Some(PathBuf::from("/p")));
-        let (from, lost, revision) = ("n1".to_owned(), owned(&["n2", "n3"]), Some(9));
+        let program = || "0.1.0-ab".to_owned();
+        let binary = || Some(PathBuf::from("/p"));
+        let from = "n1".to_owned();
+        let lost = owned(&["n2", "n3"]);
+        let revision = Some(9);
         let cases: [(Operation, &[&str]); 8] = [
             (deploy, &["--remove n4,n5", "--replace n2", "--purge", "--limit n*"]),
             (Operation::Upgrade { program: program(), binary: "/p".into() }, &["0.1.0-ab", "/p"]),

@@ -51,7 +51,8 @@ impl Deployer<'_> {
     }
 
     fn check_sidecars(&self, steps: &[Step]) -> Result<(), Failure> {
-        let (cluster, keys) = (self.cluster, self.issuer.keys());
+        let cluster = self.cluster;
+        let keys = self.issuer.keys();
         let names: BTreeSet<&str> =
             steps.iter().filter_map(Step::of_sidecar).map(|(sidecar, _)| sidecar.name()).collect();
         let mut sidecars: Vec<&SidecarFacts> = self.facts.sidecars.iter().flatten().collect();
@@ -103,7 +104,8 @@ impl Deployer<'_> {
             SidecarAction::SetUsers(_) | SidecarAction::Start { .. }
                 if planned.settings.is_some() =>
             {
-                let (mut expected, now) = (planned.clone(), read()?);
+                let mut expected = planned.clone();
+                let now = read()?;
                 let actions = || {
                     let all = steps.iter().filter_map(Step::of_sidecar);
                     all.filter(|(of, _)| of.name() == name).map(|(_, action)| action)

@@ -53,7 +53,8 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
         Ok(version) => return Ok(version),
         Err(failure) => failure.message,
     };
-    let (nodes, files) = (&cluster.topology.nodes, &[names::CLUSTER_VERSION.to_owned()]);
+    let nodes = &cluster.topology.nodes;
+    let files = &[names::CLUSTER_VERSION.to_owned()];
     let wanted = Wanted { executable: None, files };
     let found = in_parallel(nodes, |node| cluster.host.find(&NodePaths::of(node), &wanted));
     let mut stored = BTreeMap::new();

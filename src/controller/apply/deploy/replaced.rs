@@ -44,7 +44,8 @@ pub(crate) fn changes_any(cluster: &Cluster, facts: &Facts, names: &[String]) ->
 
 /// Describes the change of binary for the plan output. Returns `None` if no binary changes.
 pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<String> {
-    let (state, nodes) = (facts.state.as_ref()?, changing(cluster, facts));
+    let state = facts.state.as_ref()?;
+    let nodes = changing(cluster, facts);
     let new = Program::of(&cluster.executable(Some(state), nodes.first()?.0)).ok()?.name();
     let versions = nodes.iter().filter_map(|(_, found)| found.version.as_deref());
     let versions: Vec<&str> = versions.collect::<BTreeSet<_>>().into_iter().collect();
@@ -140,7 +141,8 @@ impl FetchedBinary {
             (node.connection.login().is_some(), found.running.is_none())
         });
         // `first` is the first successful download, or the latest error if there is none yet.
-        let (mut first, mut architectures) = (Err("no host has one".to_owned()), BTreeSet::new());
+        let mut first = Err("no host has one".to_owned());
+        let mut architectures = BTreeSet::new();
         for (node, found) in nodes {
             let paths = NodePaths::of(node);
             let architecture = cluster.host.architecture(&paths);

@@ -273,8 +273,10 @@ mod tests {
         let found = |runs: &[(&str, &'static str)]| {
             last_resumable(runs.iter().map(run)).map(|run| (run.verb, run.outcome))
         };
-        let (renewed, missed) = (("keys renew", "done"), ("keys renew", "failed"));
-        let (cut_short, deployed) = (("deploy", "cut short"), ("deploy", "done"));
+        let renewed = ("keys renew", "done");
+        let missed = ("keys renew", "failed");
+        let cut_short = ("deploy", "cut short");
+        let deployed = ("deploy", "done");
         for (runs, expected) in [
             (&[renewed, missed, cut_short][..], Some(cut_short)),
             (&[missed, cut_short][..], Some(missed)),

@@ -18,7 +18,8 @@ pub(crate) fn take_named(
     cluster: &Cluster,
     names: &mut Vec<String>,
 ) -> Result<Vec<Sidecar>, Failure> {
-    let (all, mut sidecars) = (Sidecar::all(cluster)?, Vec::new());
+    let all = Sidecar::all(cluster)?;
+    let mut sidecars = Vec::new();
     for name in names.extract_if(.., |name| is_sidecar(name)) {
         let Some(sidecar) = all.iter().find(|it| it.key_name() == name) else {
             let hint = match Vec::from_iter(all.iter().map(Sidecar::key_name)).join(", ") {
@@ -45,7 +46,8 @@ fn inspect(
     keys: Option<&ClusterKeys>,
     sidecar: &Sidecar,
 ) -> Result<SidecarState, Failure> {
-    let (name, found) = (sidecar.name(), sidecar.execute(cluster, keys, Task::Look(None))?);
+    let name = sidecar.name();
+    let found = sidecar.execute(cluster, keys, Task::Look(None))?;
     if found.settings.is_none() && found.pid.is_none() {
         let hint = ctl_hint!("deploy it first: {}", "deploy");
         return Err(Failure::new(Code::NotFound, format!("sidecar {name} is not installed"), hint));
@@ -76,7 +78,9 @@ pub(crate) fn start(
 ) -> Result<Vec<String>, Failure> {
     let verb = if restarts { "restart" } else { "start" };
     let _exclusive = ClusterLock::of_installed_unchecked(cluster, verb, false)?;
-    let (keys, mut started, mut pause) = (cluster.open_keys()?, Vec::new(), Duration::ZERO);
+    let keys = cluster.open_keys()?;
+    let mut started = Vec::new();
+    let mut pause = Duration::ZERO;
     for sidecar in sidecars {
         let found = inspect(cluster, keys.as_ref(), sidecar)?;
         if found.pid.is_some() && !restarts {

@@ -37,7 +37,8 @@ impl Deployer<'_> {
         steps: &[Step],
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
-        let (mut failed_restart, mut pause) = (None, Duration::ZERO);
+        let mut failed_restart = None;
+        let mut pause = Duration::ZERO;
         let all_steps = steps;
         // Each chunk holds consecutive steps of one sidecar that are all urgent or all not urgent.
         for steps in
@@ -50,7 +51,9 @@ impl Deployer<'_> {
                 continue;
             }
             let Some((sidecar, _)) = steps[0].of_sidecar() else { continue };
-            let (name, mut sidecar, faults) = (sidecar.name(), sidecar.clone(), self.faults.len());
+            let name = sidecar.name();
+            let mut sidecar = sidecar.clone();
+            let faults = self.faults.len();
             let mut actions = steps.iter().filter_map(|step| Some(step.of_sidecar()?.1));
             if let Some(Start { setup, runs: true }) = actions.find(|it| matches!(it, Start { .. }))
             {
@@ -133,7 +136,8 @@ impl Deployer<'_> {
         action: &SidecarAction,
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
-        let (cluster, keys) = (self.cluster, self.issuer.keys());
+        let cluster = self.cluster;
+        let keys = self.issuer.keys();
         match action {
             SendProgram(file) => {
                 Ok(cluster.host.receive_for_sidecar(&sidecar.connection, &sidecar.paths, file)?)
@@ -170,8 +174,9 @@ impl Deployer<'_> {
                 on_step(&format!("not deleted, because paxos-ctl did not create it: {path}"))
             }),
             SetUsers(text) => {
-                let (files, reload, refresh) =
-                    ([(USERS.into(), text.clone())].into(), false, false);
+                let files = [(USERS.into(), text.clone())].into();
+                let reload = false;
+                let refresh = false;
                 sidecar
                     .execute(cluster, Some(keys), Task::Install { files, reload, refresh })
                     .map(drop)
@@ -183,7 +188,8 @@ impl Deployer<'_> {
                 logged_in
             }
             Revoke => {
-                let (name, why) = (Target::Person(sidecar.key_name()), "the sidecar was removed");
+                let name = Target::Person(sidecar.key_name());
+                let why = "the sidecar was removed";
                 KeyManager::of(cluster).revoke_by(&mut self.issuer, &name, why, None, on_step)?;
                 Ok(())
             }

@@ -89,7 +89,9 @@ impl ProgramChange {
     /// Saves a copy of the target binary and records it in the state file and in `facts`. From then
     /// on, every deployment installs it. On failure, the cluster is unchanged.
     pub(crate) fn commit(&self, cluster: &Cluster, facts: &mut Facts) -> Result<(), Failure> {
-        let (program, file, keys_dir) = (&self.program, &self.binary, &cluster.keys_dir);
+        let program = &self.program;
+        let file = &self.binary;
+        let keys_dir = &cluster.keys_dir;
         let replaced = self.replaced.as_ref().and_then(|fetched| fetched.as_ref().ok());
         // Keeps another `paxos-ctl` process from writing the state at the same time.
         let _lock = cluster.open_or_make_keys()?;
@@ -120,7 +122,8 @@ impl ProgramChange {
 
     /// Returns the operation to record in the journal.
     pub(crate) fn operation(&self) -> Operation {
-        let (program, binary) = (self.program.name(), self.binary.clone());
+        let program = self.program.name();
+        let binary = self.binary.clone();
         match self.direction {
             Direction::Upgrade => Operation::Upgrade { program, binary },
             Direction::Rollback => Operation::Rollback { program, binary: Some(binary) },

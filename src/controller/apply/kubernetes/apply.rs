@@ -107,7 +107,8 @@ fn reason(stderr: &str, object: &Value) -> String {
 /// redaction begins at the start of the line. If there is no closing bracket, it extends to the end
 /// of the line.
 fn without_objects(line: &str) -> String {
-    let (opens, closes) = (line.find(['{', '[']), line.rfind(['}', ']']));
+    let opens = line.find(['{', '[']);
+    let closes = line.rfind(['}', ']']);
     let first_close = line.find(['}', ']']);
     let (start, end) = match (opens, closes) {
         (None, None) => return line.to_owned(),
@@ -135,7 +136,8 @@ fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<V
     let (Some(mut stdin), Some(stdout), Some(stderr)) = pipes else {
         return Err("cannot open pipes to the process".to_owned());
     };
-    let (mut output, stderr_tail) = (TimedReader::new(stdout), StderrCollector::new(stderr));
+    let mut output = TimedReader::new(stdout);
+    let stderr_tail = StderrCollector::new(stderr);
     // Write from a thread, so that a child that does not read cannot block us. The write returns
     // when the child exits.
     std::thread::spawn(move || {

@@ -106,7 +106,8 @@ impl KeysSecret {
             let hint = "use an inventory of pods, and a name such as paxos-keys";
             return Err(Failure::usage(message, hint));
         };
-        let (wanted, namespace) = (wanted.to_owned(), pod.namespace.clone());
+        let wanted = wanted.to_owned();
+        let namespace = pod.namespace.clone();
         let origin = Mutex::new(Origin { name: wanted, namespace, ..Origin::default() });
         let secret = KeysSecret { directory, pod, origin, host: Arc::clone(&cluster.host) };
         secret.update(saved, name.is_some())?;
@@ -119,7 +120,8 @@ impl KeysSecret {
     /// there was one. If `may_create` is set, the Secret may be missing, and `save` creates it.
     fn update(&self, saved: Option<Origin>, may_create: bool) -> Result<(), Failure> {
         let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
-        let (name, directory) = (origin.name.clone(), self.directory.display());
+        let name = origin.name.clone();
+        let directory = self.directory.display();
         let mismatch = || {
             let message = format!(
                 "the keys in {directory} differ from those in Secret {name}, and may belong to \
@@ -151,7 +153,8 @@ impl KeysSecret {
             let message = format!("Secret {name} is not a keys directory; nothing was changed");
             Failure::new(Code::BadSettings, message, "give --keys-secret another name")
         })?;
-        let (here, now) = (read(&self.directory)?, origin.of(&stored, &there));
+        let here = read(&self.directory)?;
+        let now = origin.of(&stored, &there);
         match saved {
             // The Secret is unchanged. Keep any unsaved local changes, which this run will save.
             Some(saved) if (&saved.uid, &saved.version) == (&now.uid, &now.version) => {
@@ -178,7 +181,8 @@ impl KeysSecret {
         if files.is_empty() || checksum(&files) == origin.checksum {
             return Ok(());
         }
-        let (name, text) = (origin.name.clone(), json!(files).to_string());
+        let name = origin.name.clone();
+        let text = json!(files).to_string();
         if text.len() > SECRET_BYTES_MAX {
             let message = format!("the keys are too large for a Secret ({} bytes)", text.len());
             let hint = format!("remove unrelated files from {}", self.directory.display());
@@ -213,7 +217,8 @@ impl Origin {
     /// Returns the origin after a synchronization with the Secret `stored`, which holds `files`.
     fn of(&self, stored: &Value, files: &Files) -> Origin {
         let field = |name: &str| stored["metadata"][name].as_str().unwrap_or_default().to_owned();
-        let (uid, version) = (field("uid"), field("resourceVersion"));
+        let uid = field("uid");
+        let version = field("resourceVersion");
         let is_root_offline = files.contains_key("root.pub") && !files.contains_key("root");
         Origin { uid, version, checksum: checksum(files), is_root_offline, ..self.clone() }
     }
@@ -279,7 +284,8 @@ fn files_of(secret: &Value) -> Option<Files> {
 }
 
 fn read(directory: &Path) -> Result<Files, Failure> {
-    let (mut files, mut folders) = (Files::new(), vec![directory.to_owned()]);
+    let mut files = Files::new();
+    let mut folders = vec![directory.to_owned()];
     while let Some(folder) = folders.pop() {
         for path in list(&folder)? {
             let name = path.strip_prefix(directory).unwrap_or(&path).to_string_lossy().into_owned();

@@ -78,7 +78,8 @@ impl<'i> Workload<'i> {
         if name.len() > NAME_CHARS_MAX || !is_label(name) || !begins_with_letter {
             return Err(Misfit::Name(name.to_owned()));
         }
-        let (nodes, http) = (in_order(&topology.nodes, name)?, http_address(first)?);
+        let nodes = in_order(&topology.nodes, name)?;
+        let http = http_address(first)?;
         let namespace = pod.namespace.as_deref();
         let workload = Workload { topology, name, namespace, nodes, first, http };
         workload.nodes.iter().try_for_each(|node| workload.check(node))?;
@@ -89,14 +90,17 @@ impl<'i> Workload<'i> {
     fn check(&self, node: &NodeSpec) -> Result<(), Misfit> {
         let pod = node.connection.pod().ok_or_else(|| Misfit::NoPod(node.name.clone()))?;
         let namespace = pod.namespace.as_deref().unwrap_or_default();
-        let (data_dir, listen) = (node.data_dir.display().to_string(), node.listen.join(", "));
+        let data_dir = node.data_dir.display().to_string();
+        let listen = node.listen.join(", ");
         let limit = |limit: Option<u64>| limit.map_or("not set".to_owned(), |n| n.to_string());
-        let (own_limit, common_limit) =
-            (limit(node.connections_max), limit(self.first.connections_max));
-        let (own_port, common_port) = (node.port.to_string(), self.first.port.to_string());
-        let (own_http, common_http) = (http_text(node), self.http.to_string());
-        let (own_tuning, common_tuning) =
-            (tuning_text(&node.tuning), tuning_text(&self.first.tuning));
+        let own_limit = limit(node.connections_max);
+        let common_limit = limit(self.first.connections_max);
+        let own_port = node.port.to_string();
+        let common_port = self.first.port.to_string();
+        let own_http = http_text(node);
+        let common_http = self.http.to_string();
+        let own_tuning = tuning_text(&node.tuning);
+        let common_tuning = tuning_text(&self.first.tuning);
         let own = format!("{}.{}", node.name, self.name);
         // The node's address must be `POD.SERVICE`. It may be followed by a DNS suffix, which
         // clients in other namespaces need in order to resolve it.
@@ -157,7 +161,8 @@ fn in_order<'i>(nodes: &'i [NodeSpec], name: &str) -> Result<Vec<&'i NodeSpec>, 
     let is_numbered =
         |node: &&NodeSpec| (0..nodes.len()).any(|number| node.name == format!("{name}-{number}"));
     if let Some(misnamed) = nodes.iter().find(|node| !is_numbered(node)) {
-        let (found, name) = (misnamed.name.clone(), name.to_owned());
+        let found = misnamed.name.clone();
+        let name = name.to_owned();
         return Err(Misfit::Number { found, name, last: nodes.len() - 1 });
     }
     let mut nodes: Vec<&NodeSpec> = nodes.iter().collect();

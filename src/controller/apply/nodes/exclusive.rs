@@ -148,7 +148,8 @@ impl ClusterLock {
 
     fn keep_renewing(&mut self) {
         let (stop_sender, stopped) = sync_channel::<()>(0);
-        let (host, all_paths) = (Arc::clone(&self.host), self.all_paths.clone());
+        let host = Arc::clone(&self.host);
+        let all_paths = self.all_paths.clone();
         self.stop_sender = Some(stop_sender);
         self.renewer = Some(std::thread::spawn(move || {
             while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(RENEW_EVERY) {

@@ -54,7 +54,8 @@ impl NodeManager<'_> {
         if self.cluster.force {
             return Ok(None);
         }
-        let (begun, mut found) = (Instant::now(), None);
+        let begun = Instant::now();
+        let mut found = None;
         poll_unless_stopped(SETTLE_TIMEOUT, CATCH_UP_TIMEOUT, POLL_INTERVAL, || {
             found = self.query_faults()?;
             let Some(found) = &found else { return Ok(Some(())) };

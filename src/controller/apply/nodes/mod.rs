@@ -343,7 +343,8 @@ impl<'a> NodeManager<'a> {
     fn startup_failure(&self, node: &NodeSpec) -> Failure {
         let paths = NodePaths::of(node);
         let tail = self.cluster.host.log_tail(&paths, LOG_TAIL_LINES).unwrap_or_default();
-        let (name, log) = (&node.name, log_location(node));
+        let name = &node.name;
+        let log = log_location(node);
         if let Some(own) = Failure::from_text(&tail.join("\n")).map(Failure::received) {
             let message = format!("{name} exited during startup: {}", own.message);
             return Failure::new(own.code, message, format!("{} (log: {})", own.hint, log));

@@ -34,7 +34,9 @@ pub(crate) fn halt(
     how: Halt,
 ) -> Result<Vec<StoppedNode>, Failure> {
     let results = in_parallel(nodes, |node| cluster.host.halt(&NodePaths::of(node), how));
-    let (mut halted, mut missing, mut failure) = (Vec::new(), Vec::new(), None);
+    let mut halted = Vec::new();
+    let mut missing = Vec::new();
+    let mut failure = None;
     for (spec, result) in nodes.iter().zip(results) {
         let node = spec.name.clone();
         match result {

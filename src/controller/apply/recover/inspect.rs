@@ -213,7 +213,8 @@ impl<'a> Recovery<'a> {
 
     /// Inspects the nodes that are not lost.
     pub(crate) fn inspect(&self) -> Result<Survivors<'a>, Failure> {
-        let (cluster, state) = (self.cluster, &self.state);
+        let cluster = self.cluster;
+        let state = &self.state;
         let members: Vec<String> = state.known().members.into_iter().map(|m| m.name).collect();
         let is_known = |name: &String| {
             members.contains(name) || state.node(name).is_some() || state.lost(name).is_some()
@@ -231,7 +232,8 @@ impl<'a> Recovery<'a> {
         let mut contacts = cluster.contacts();
         contacts.retain(|contact| running.iter().any(|node| node.name == contact.name));
         let responses = cluster.node_client()?.query_all(&contacts, QUERY_TIMEOUT);
-        let (mut held, mut unresponsive) = (BTreeMap::new(), Vec::new());
+        let mut held = BTreeMap::new();
+        let mut unresponsive = Vec::new();
         let stopped = nodes.iter().filter(|node| !running.iter().any(|runs| runs == *node));
         for node in stopped {
             held.insert(node.name.clone(), self.survey(node)?);

@@ -180,7 +180,8 @@ impl<'a> Recovery<'a> {
         issuer: &mut Issuer,
         on_step: StepCallback<'_>,
     ) -> Result<Recovered, Failure> {
-        let (cluster, lost) = (self.cluster, self.lost);
+        let cluster = self.cluster;
+        let lost = self.lost;
         let begun = begun(&mut self.state, &from.name, lost)?;
         let seen = self.inspect()?;
         self.must_help(&seen)?;
@@ -269,14 +270,16 @@ impl<'a> Recovery<'a> {
             let hint = format!("no log was changed; {REPORT_DEFECT}");
             Failure::new(Code::Internal, error.to_string(), hint)
         })?;
-        let (host, paths) = (&self.cluster.host, NodePaths::of(from));
+        let host = &self.cluster.host;
+        let paths = NodePaths::of(from);
         Ok(host.receive(&paths, names::UNSAFE_RECOVERY, 0o600, text.as_bytes())?)
     }
 
     /// Starts a survivor at its address from the inventory. If the cluster's membership lists a
     /// different address, the next deployment corrects the membership.
     fn start(&self, node: &NodeSpec) -> Result<(), Failure> {
-        let (cluster, members) = (self.cluster, self.state.known().members);
+        let cluster = self.cluster;
+        let members = self.state.known().members;
         let moves = |node: &NodeSpec| {
             members.iter().any(|m| m.name == node.name && m.address != node.address())
         };
@@ -369,7 +372,8 @@ fn begun(
         return Ok(Some(UnfinishedRecovery { recovery, is_continued: false }));
     }
     let names = open.lost.join(",");
-    let (from, at) = (&open.from, &open.at);
+    let from = &open.from;
+    let at = &open.at;
     let message =
         format!("a recovery from {from} without {names} started at {at} and is unfinished");
     let lost = if names.is_empty() { String::new() } else { format!(" --lost {names}") };

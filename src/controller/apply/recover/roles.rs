@@ -38,7 +38,8 @@ impl LogExtent {
 
     /// Returns the extent that a running node reports.
     pub(super) fn of_status(status: &StatusReport) -> LogExtent {
-        let (first, chosen) = (status.log_first_slot, status.chosen_slot);
+        let first = status.log_first_slot;
+        let chosen = status.chosen_slot;
         LogExtent { first, chosen, has_store: status.revision.is_some() }
     }
 }

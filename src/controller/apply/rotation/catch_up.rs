@@ -196,14 +196,16 @@ mod tests {
     fn a_retired_root_key_does_not_mislead_an_outdated_copy() {
         for is_copied_during_rotation in [false, true] {
             let mut fixture = TestCluster::new();
-            let (stolen, mut outdated) = (copy_of_keys(&fixture), copy_of_keys(&fixture));
+            let stolen = copy_of_keys(&fixture);
+            let mut outdated = copy_of_keys(&fixture);
             NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
             fixture.manager().rotate(CaRole::Root, Goal::Learned, &mut silent).unwrap();
             if is_copied_during_rotation {
                 outdated = copy_of_keys(&fixture);
             }
             fixture.resume().unwrap();
-            let (genuine, mut thief) = (installed(&fixture), issuer(stolen.path()));
+            let genuine = installed(&fixture);
+            let mut thief = issuer(stolen.path());
             thief.begin_rotation(CaRole::Operator).unwrap();
             thief.inherit(&BTreeSet::from([fingerprint(fixture.keys().root())])).unwrap();
             let text = fs::read(stolen.path().join(identity::BUNDLE)).unwrap();
@@ -225,7 +227,8 @@ mod tests {
         let stolen = copy_of_keys(&fixture);
         NODES.iter().for_each(|node| fixture.at(node, |host| host.running = false));
         fixture.manager().rotate(CaRole::Root, Goal::Done, &mut silent).unwrap();
-        let (before, mut thief) = (installed(&fixture), issuer(stolen.path()));
+        let before = installed(&fixture);
+        let mut thief = issuer(stolen.path());
         let mut victim = fingerprint(fixture.keys().root());
         for _ in 0..=before.epoch {
             thief.inherit(&BTreeSet::from([victim])).unwrap();

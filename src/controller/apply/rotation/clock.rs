@@ -33,7 +33,8 @@ impl KeyManager<'_> {
     /// `BACKDATE`. Certificates are backdated by that amount, so a smaller difference is harmless.
     pub(crate) fn must_agree_on_time(&self) -> Result<(), Failure> {
         let Some(MajoritySkew { nodes, ahead }) = self.majority_skew() else { return Ok(()) };
-        let (direction, nodes) = (if ahead < 0 { "ahead of" } else { "behind" }, nodes.join(", "));
+        let direction = if ahead < 0 { "ahead of" } else { "behind" };
+        let nodes = nodes.join(", ");
         let time = |time| humantime::format_rfc3339_seconds(UNIX_EPOCH.max(time));
         let now = SystemTime::now();
         let message = format!(
@@ -55,7 +56,8 @@ impl KeyManager<'_> {
     }
 
     fn majority_skew(&self) -> Option<MajoritySkew> {
-        let (keys, nodes) = (self.cluster.open_keys().ok()??, &self.cluster.topology.nodes);
+        let keys = self.cluster.open_keys().ok()??;
+        let nodes = &self.cluster.topology.nodes;
         let offsets =
             in_parallel(nodes, |node| Some((self.offset(&keys, node)?, node.name.clone())));
         let mut offsets: Vec<(i64, String)> = offsets.into_iter().flatten().collect();

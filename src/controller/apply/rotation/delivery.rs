@@ -118,7 +118,8 @@ impl<'a> KeyManager<'a> {
         let topology = &self.cluster.topology;
         let outcomes =
             in_parallel(&topology.nodes, |node| self.deliver_to(keys, node, None, false));
-        let (mut delivered, mut missed) = (Vec::new(), Vec::new());
+        let mut delivered = Vec::new();
+        let mut missed = Vec::new();
         for (node, outcome) in topology.nodes.iter().zip(outcomes) {
             let reached = match outcome {
                 Ok(reached) => reached,

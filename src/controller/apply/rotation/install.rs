@@ -136,7 +136,8 @@ impl KeyManager<'_> {
         expected: ExpectedKeys,
         reload: bool,
     ) -> Result<DeliveryState, HostError> {
-        let (host, paths) = (&self.cluster.host, NodePaths::of(node));
+        let host = &self.cluster.host;
+        let paths = NodePaths::of(node);
         let error = |reason: String, hint: &str| {
             HostError::new(&paths, "activate the newest keys", reason, hint)
         };

@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn a_run_that_changed_the_bundle_is_continued_and_any_other_starts_again() {
-        let (peer, done) = (CaRole::Peer, Resume(Goal::Done));
+        let peer = CaRole::Peer;
+        let done = Resume(Goal::Done);
         let ca = &["peer", "4", "learned"][..];
         for (verb, args, unchanged, changed) in [
             (ROTATE, ca, RotateCa(peer, Goal::Learned), Resume(Goal::Learned)),

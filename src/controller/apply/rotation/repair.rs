@@ -89,7 +89,9 @@ impl KeyManager<'_> {
         let mut trust = issuer.plan_repair(&verified)?;
 
         // `ahead` has the nodes which claim that the root key was replaced. They keep their bundle.
-        let (mut retired, mut ahead, mut reset) = (Vec::new(), Vec::new(), Vec::new());
+        let mut retired = Vec::new();
+        let mut ahead = Vec::new();
+        let mut reset = Vec::new();
         for ((node, found), texts) in hosts.iter().zip(&texts) {
             let is_left_out = self.left_out.contains(&node.name);
             let mut is_ahead = false;
@@ -194,7 +196,9 @@ impl KeyManager<'_> {
 
     /// Replaces a node's root key and its saved bundle, which the node reads only when it starts.
     fn reset(&self, keys: &ClusterKeys, node: &NodeSpec) -> Result<(), Failure> {
-        let (host, paths, bundle) = (&self.cluster.host, NodePaths::of(node), keys.bundle_file());
+        let host = &self.cluster.host;
+        let paths = NodePaths::of(node);
+        let bundle = keys.bundle_file();
         let is_running = self.cluster.is_running(node)?;
         host.receive(&paths, names::BUNDLE, 0o600, bundle.text.as_bytes())?;
         self.install(node, &[bundle, keys.root_file()])?;
@@ -292,7 +296,8 @@ mod tests {
 
     /// Checks that every host has one CA per role, certificates from them, and all revocations.
     fn assert_repaired(fixture: &TestCluster, before: &Bundle) {
-        let (after, keys) = (installed(fixture), fixture.keys());
+        let after = installed(fixture);
+        let keys = fixture.keys();
         assert_eq!((after.ca_keys.len(), after.lacks_revocation_of(before)), (4, None));
         for ca in &before.ca_keys {
             assert_ne!(after.ca_keys(ca.role).any(|it| *it == ca.key), keys.revokes(&ca.key));

@@ -120,7 +120,8 @@ impl KeyManager<'_> {
             self.publish(issuer.keys(), &delivered, on_step)?;
         }
         certified.must_be_complete().map_err(|failure| {
-            let (lines, epoch) = (revoked.lines().join(", "), revoked.epoch);
+            let lines = revoked.lines().join(", ");
+            let epoch = revoked.epoch;
             let message = format!("revoked {lines}; trust bundle {epoch}; {}", failure.message);
             failure.with_message(message)
         })?;

@@ -155,7 +155,8 @@ fn steps(
     mut epoch: u64,
     nodes: &[String],
 ) -> Vec<Step<CaAction>> {
-    let (mut all, mut next) = (Vec::new(), Some(phase));
+    let mut all = Vec::new();
+    let mut next = Some(phase);
     while let Some(phase) = next {
         let (steps, after) = stage(role, phase, goal, epoch, nodes);
         all.extend(steps);
@@ -269,7 +270,8 @@ impl KeyManager<'_> {
         has_paused: bool,
         on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
-        let (mut people, mut delivered) = (Vec::new(), Vec::new());
+        let mut people = Vec::new();
+        let mut delivered = Vec::new();
         let mut holders = Holders::default();
         let mut certified = Certified::default();
         loop {

@@ -116,7 +116,9 @@ impl KeyManager<'_> {
         node: &NodeSpec,
         on_step: StepCallback<'_>,
     ) -> Result<Replaced, Failure> {
-        let (name, paths, host) = (&node.name, NodePaths::of(node), &self.cluster.host);
+        let name = &node.name;
+        let paths = NodePaths::of(node);
+        let host = &self.cluster.host;
         let record = issuer.keys().node_path(name, REPLACED);
         let mut line = self.installed_key(node)?;
         let mut key = parse_public(&record, &line)?;
@@ -138,8 +140,8 @@ impl KeyManager<'_> {
         let is_running = reached == DeliveryState::Active;
         if is_running {
             on_step(&format!("{name}: make new logins with it"))?;
-            let (client, others) =
-                (self.strict_client(issuer.keys())?, self.cluster.named_nodes(&[])?);
+            let client = self.strict_client(issuer.keys())?;
+            let others = self.cluster.named_nodes(&[])?;
             let proven = self.prove_logins(&client, issuer.keys(), &[node], &others);
             proven.map_err(|why| {
                 let message = format!("{why}; its old key was not revoked");

@@ -74,7 +74,8 @@ fn units_for(
     // Escape `$`, because systemd expands variables in arguments (but not in the program path).
     let args: String =
         args.iter().map(|text| format!(" {}", quote_arg(text).replace('$', "$$"))).collect();
-    let (limit, delay) = (RUN_TIMEOUT.as_secs(), delay.as_secs());
+    let limit = RUN_TIMEOUT.as_secs();
+    let delay = delay.as_secs();
     let head = |kind: &str| {
         format!(
             "{MARK}, which writes it anew. Put your changes into a drop-in:\n\

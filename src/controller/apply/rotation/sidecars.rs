@@ -72,7 +72,8 @@ pub(crate) fn renew(
     issuer: &Issuer,
     on_step: StepCallback<'_>,
 ) -> Result<RenewedSidecars, Failure> {
-    let (keys, mut result) = (issuer.keys(), RenewedSidecars::default());
+    let keys = issuer.keys();
+    let mut result = RenewedSidecars::default();
     warn_about_revoked(cluster, keys, on_step)?;
     let mut due = certified(cluster, keys, &mut result.missed);
     due.retain(|(_, old)| needs_renewal(keys, old));
@@ -298,7 +299,9 @@ pub(crate) fn deliver(
     left_out: &[String],
     on_step: StepCallback<'_>,
 ) -> Result<Failures, Failure> {
-    let (keys, mut missed, mut outdated) = (issuer.keys(), Vec::new(), Vec::new());
+    let keys = issuer.keys();
+    let mut missed = Vec::new();
+    let mut outdated = Vec::new();
     for (sidecar, _) in certified(cluster, keys, &mut missed) {
         let delivered = sidecar.record.as_ref().and_then(|record| record.delivered.clone());
         if delivered != Some(checksum(&sidecar.key_files(keys)?))

@@ -193,10 +193,13 @@ impl TestCluster {
             hosts.0.lock().unwrap().insert(node.name.clone(), host);
         }
         drop(issuer);
-        let (keys_dir, tool) = (folder.path().to_owned(), PathBuf::from("/bin/true"));
-        let (host, ask) = (hosts.clone(), nobody);
+        let keys_dir = folder.path().to_owned();
+        let tool = PathBuf::from("/bin/true");
+        let host = hosts.clone();
+        let ask = nobody;
         let file = "i.yaml".into();
-        let (binary, backup) = (None, None);
+        let binary = None;
+        let backup = None;
 
         let cluster = Cluster {
             topology,

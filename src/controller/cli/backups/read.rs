@@ -72,7 +72,8 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
     let head = loaded.head;
     let members = head.point.configurations.last();
     let members = members.into_iter().flat_map(|(_, newest)| newest.members().values());
-    let (slot, digest) = (head.point.slot.0, digest_text(loaded.digest));
+    let slot = head.point.slot.0;
+    let digest = digest_text(loaded.digest);
     let report = SnapshotFileReport {
         cluster_id: head.cluster.to_string(),
         members: members.map(|member| member.name.clone()).collect(),
@@ -90,7 +91,8 @@ pub(super) fn check_open(path: &Path, file: &File) -> Result<CheckedFile, Failur
     let restored = Restored { slot, time: head.time.0, cluster_version, digest };
     let taken = taken.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
     let memory_bytes = totals.bytes + totals.rows * MemoryEngine::ROW_OVERHEAD;
-    let (cluster, bundles) = (head.cluster, head.bundles);
+    let cluster = head.cluster;
+    let bundles = head.bundles;
     Ok(CheckedFile { report, restored, taken, memory_bytes, cluster, bundles, copy: None })
 }
 
@@ -103,7 +105,8 @@ pub(crate) fn each_page(
 ) -> Result<(), Failure> {
     let file = Arc::new(unpack::open(path)?.file);
     let (store, _) = store_in(path, file).map_err(|error| failure(path, error))?;
-    let (view, mut after) = (store.view(), None);
+    let view = store.view();
+    let mut after = None;
     loop {
         let mut page = view.page(prefix, after);
         if !take(&page.items) || !page.more {

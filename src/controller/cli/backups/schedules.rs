@@ -44,7 +44,8 @@ impl Schedule<'_> {
         let times = others.iter().find(|unit| unit.name == first.name);
         let times =
             times.and_then(|unit| value(unit, "OnCalendar=")).filter(|it| *it != self.times);
-        let (word, mut notes) = (slug(self.times), String::new());
+        let word = slug(self.times);
+        let mut notes = String::new();
         let suffix = match times {
             None => String::new(),
             Some(times) if self.replaces => {

@@ -208,7 +208,8 @@ impl Destination {
     pub(crate) fn finish(mut self, node: &str) -> Result<Saved, Failure> {
         let mut checked = check_open(&self.part_name(), &self.part)?;
         checked.taken.get_or_insert_with(SystemTime::now);
-        let (path, mut json) = (self.path.clone(), checked.to_json());
+        let path = self.path.clone();
+        let mut json = checked.to_json();
         let mut text = format!("{} contains all data from {node}\n", path.display());
         text.push_str(&checked.to_text());
         (json["ok"], json["node"]) = (json!(true), json!(node));

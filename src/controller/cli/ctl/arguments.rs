@@ -353,7 +353,8 @@ fn is_given_empty(argument: &clap::Arg, given: &clap::ArgMatches) -> bool {
 pub(super) fn parse(args: &[OsString]) -> Result<Arguments, clap::Error> {
     let mut command = command();
     let matches = command.try_get_matches_from_mut(args)?;
-    let (mut defined, mut given) = (&command, &matches);
+    let mut defined = &command;
+    let mut given = &matches;
     while let Some((name, next)) = given.subcommand() {
         (defined, given) = (defined.find_subcommand(name).expect("it was matched"), next);
     }
@@ -385,7 +386,8 @@ pub(super) fn usage_failure(error: &clap::Error, args: &[OsString]) -> Failure {
     let tips: String =
         rest.lines().filter(is_useful).map(|it| format!("{}\n", it.trim())).collect();
     let root = grammar();
-    let (mut command, mut name) = (&root, root.get_name().to_owned());
+    let mut command = &root;
+    let mut name = root.get_name().to_owned();
     for word in args {
         if let Some(below) = command.find_subcommand(word) {
             (command, name) = (below, format!("{name} {}", below.get_name()));
@@ -518,7 +520,8 @@ mod tests {
                 else {
                     continue;
                 };
-                let (empty, unset) = (line(typed(argument, Some(""))), line(typed(argument, None)));
+                let empty = line(typed(argument, Some("")));
+                let unset = line(typed(argument, None));
                 assert_eq!(is_valid(&empty), argument.get_id() == "reason", "{empty:?}");
                 let is_optional = argument.is_positional() && !argument.is_required_set();
                 assert!(is_optional || !is_valid(&unset), "{unset:?}");

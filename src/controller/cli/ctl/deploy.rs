@@ -105,7 +105,8 @@ fn change_program(
     // the previous binary may not support, which would rule out a rollback.
     plan.steps.retain(|step| !matches!(step.action, Action::Raise(_)));
     change.fetch_replaced(cluster, &facts)?;
-    let (operation, program) = (change.operation(), change.program.name());
+    let operation = change.operation();
+    let program = change.program.name();
     let mut heading = format!("{} to {program}\n", operation.verb());
     if let Some(why) = change.why_irreversible() {
         heading.push_str(&format!("rollback to the old binary will not be possible: {why}\n"));
@@ -253,7 +254,9 @@ fn link_warnings(cluster: &Cluster) -> Vec<String> {
         }
     };
     let warnings = rows.into_iter().map(|row| {
-        let (node, detail, remedy) = (row.node, row.detail, row.remedy.unwrap_or_default());
+        let node = row.node;
+        let detail = row.detail;
+        let remedy = row.remedy.unwrap_or_default();
         ctl_hint!("{node}: {detail}\n  {remedy}\n  then test again: {}", "check")
     });
     warnings.collect()

@@ -45,7 +45,8 @@ const FLAGS: &[(&[&str], &str)] = &[
 /// or from a `keys rotate` that does not say what to rotate.
 pub(crate) fn hint(error: &clap::Error, command: &clap::Command) -> Option<String> {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string).unwrap_or_default();
-    let (name, flag) = (command.get_name(), argument.as_str());
+    let name = command.get_name();
+    let flag = argument.as_str();
     if let Some((_, hint)) = FLAGS.iter().find(|(flags, _)| flags.contains(&flag)) {
         return Some((*hint).to_owned());
     } else if matches!(flag, "-C" | "-D" | "--check" | "--diff") {

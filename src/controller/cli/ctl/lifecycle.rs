@@ -151,7 +151,8 @@ pub(crate) fn restart(
 ) -> Result<Reply, Failure> {
     let restart = |on_step: StepCallback<'_>| nodes::rolling_restart(cluster, names, on_step);
     let operation = Operation::Restart(names.to_vec());
-    let (verb, args) = (operation.verb(), operation.args());
+    let verb = operation.verb();
+    let args = operation.args();
     let done = journaled(cluster, verb, &args, &mut reporter(format), restart)?;
     let text = format!("restarted {}\n", done.join(", "));
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })

@@ -159,7 +159,8 @@ impl LineStyle {
 
     /// Formats a log line, including the trailing newline.
     fn line(&self, line: &NodeLine) -> String {
-        let (node, width) = (&line.node, self.node_width);
+        let node = &line.node;
+        let width = self.node_width;
         match (&line.body, self.format) {
             (Body::Event(event), Format::Table) => event.to_line(self.columns),
             (Body::Event(event), Format::Json) => event.to_json(),
@@ -220,7 +221,8 @@ fn events(
     format: Format,
 ) -> Result<Reply, Failure> {
     let style = LineStyle::new(cluster, &selected.sidecars, format);
-    let (mut lines, mut errors) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut errors = Vec::new();
     let mut show = |shown: Shown| {
         match shown {
             Shown::Line(line) if query.wants(&style.line(&line)) => lines.push(line),

@@ -130,7 +130,9 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let tool = tool.map_err(|error| bad("the running binary", Path::new("paxos-ctl"), error))?;
     let host = Arc::new(HostPool::watched(Watched::by(Arc::new(HostProgress))));
     let ask = passphrase::prompt;
-    let (binary, backup, force) = (None, None, false);
+    let binary = None;
+    let backup = None;
+    let force = false;
     Ok((
         Cluster {
             topology,

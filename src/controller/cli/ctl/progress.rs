@@ -258,7 +258,8 @@ mod tests {
     #[test]
     fn steps_with_and_without_a_node_are_distinguished() {
         let nodes = ["n1", "n2"].map(str::to_owned).into();
-        let (mode, reported) = (OutputMode::Lines, BTreeMap::new());
+        let mode = OutputMode::Lines;
+        let reported = BTreeMap::new();
         let run = ShownRun { id: None, nodes, mode, step: None, reported };
         assert_eq!(run.split("n2: install executable: x"), (Some("n2"), "install executable: x"));
         for step in ["left out: n1: cannot log in", "n3: start", "send the program to n1", ""] {

@@ -82,7 +82,8 @@ pub(super) fn execute(
     format: Format,
 ) -> Result<Reply, Failure> {
     let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
-    let (verb, args) = (operation.verb(), operation.args());
+    let verb = operation.verb();
+    let args = operation.args();
     let work = |on_step: StepCallback<'_>| recover::recover(cluster, from, lost, revision, on_step);
     let recovered = journaled(cluster, verb, &args, &mut reporter(format), work)?;
     Ok(report(cluster, lost, &recovered))
@@ -145,7 +146,8 @@ fn what_is_lost(nothing: bool) -> &'static str {
 /// Builds the reply after a completed recovery.
 fn report(cluster: &Cluster, lost: &[String], recovered: &Recovered) -> Reply {
     let name = &cluster.topology.cluster;
-    let (from, number) = (&recovered.from, recovered.configuration);
+    let from = &recovered.from;
+    let number = recovered.configuration;
     let members = recovered.members.join(", ");
     let mut text = format!(
         "cluster {name} continues from the log of {from}, configuration {number}: {members}\n"

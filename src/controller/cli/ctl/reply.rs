@@ -32,7 +32,8 @@ pub(crate) fn fail(failure: &Failure, format: Format) -> u8 {
     match format {
         Format::Json => output::print_failure(failure, format),
         Format::Table => {
-            let (message, code) = (&failure.message, failure.code.general().name());
+            let message = &failure.message;
+            let code = failure.code.general().name();
             let text = format!("paxos-ctl: {message} ({code})\nhint: {}\n", failure.hint);
             output::stderr(harmless(&text).as_bytes());
             failure.code.exit()

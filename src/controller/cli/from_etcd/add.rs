@@ -164,7 +164,8 @@ impl Addition<'_> {
         for part in contenders {
             self.write(part).await?;
         }
-        let (theirs, ours) = ((&*source, self.revision), (self.cluster, self.keys.clone()));
+        let theirs = (&*source, self.revision);
+        let ours = (self.cluster, self.keys.clone());
         let is_copy = |item: &Item| self.revisions.contains(&item.revision);
         let are_equal = |a: &Item, b: &Item| (&a.value, a.lease) == (&b.value, b.lease);
         let compared = compare(theirs, ours, is_copy, are_equal).await?;
@@ -208,7 +209,8 @@ pub(super) async fn copy(
     source: &mut Source<'_>,
     revision: u64,
 ) -> Result<(Compared, u64), Failure> {
-    let (keys, (leases, revisions)) = (KeyRange::prefix(&source.plan.prefix), Default::default());
+    let keys = KeyRange::prefix(&source.plan.prefix);
+    let (leases, revisions) = Default::default();
     let mut addition = Addition { cluster, keys, revision, leases, revisions };
     let failure = match addition.run(source).await {
         Ok(done) => return Ok(done),

@@ -20,7 +20,8 @@ struct InitialImport<'a> {
 
 impl InitialImport<'_> {
     async fn write(&mut self, Part { items, leases }: Part) -> Result<(), Failure> {
-        let (revision, is_first) = (self.revision, !self.has_written);
+        let revision = self.revision;
+        let is_first = !self.has_written;
         let part = Imported::new(revision, is_first, leases.into_iter().collect(), items);
         write(self.cluster, Request::Import(part.into())).await.map_err(|failure| {
             let message = "another client has written to the store during the import";
@@ -34,7 +35,8 @@ impl InitialImport<'_> {
     }
 
     async fn run(&mut self, source: &mut Source<'_>) -> Result<(Compared, u64), Failure> {
-        let (mut parts, mut last) = (Parts::new(source, self.revision, usize::MAX), None);
+        let mut parts = Parts::new(source, self.revision, usize::MAX);
+        let mut last = None;
         // Hold back the last batch, so that the leases without keys can be added to it below. A
         // separate batch for them would cost an extra request and an extra revision.
         while let Some(next) = parts.next(source).await? {
@@ -54,7 +56,8 @@ impl InitialImport<'_> {
         self.write(last).await?;
         // If nothing was imported, this raises the store's revision from 0 to 1, where etcd starts.
         let revision = write(self.cluster, Request::Begin).await?;
-        let (theirs, ours) = ((&*source, self.revision), (self.cluster, KeyRange::prefix("")));
+        let theirs = (&*source, self.revision);
+        let ours = (self.cluster, KeyRange::prefix(""));
         let is_copy = |item: &Item| item.revision <= self.revision;
         Ok((compare(theirs, ours, is_copy, Item::eq).await?, revision))
     }

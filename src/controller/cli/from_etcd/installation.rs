@@ -77,7 +77,8 @@ async fn trusts_name(source: &Source<'_>) -> bool {
 
 impl Installation {
     pub(super) async fn of(source: &Source<'_>, users: Users) -> Installation {
-        let (files, checks_users) = (files(source.plan), checks_users(source).await);
+        let files = files(source.plan);
+        let checks_users = checks_users(source).await;
         let (_, variables) = get_json(source, &files, "/debug/vars").await.unwrap_or_default();
         let has_v2_keys = match get_json(source, &files, "/v2/keys").await {
             Some((200, root)) => Some(root["node"]["nodes"].get(0).is_some()),

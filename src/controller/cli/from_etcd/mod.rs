@@ -55,7 +55,8 @@ struct Survey {
 
 /// Measures etcd's data. Fails if a key or value exceeds the store's limits.
 async fn survey(source: &Source<'_>) -> Result<Survey, Failure> {
-    let (mut reader, mut survey) = (source.reader(0), Survey::default());
+    let mut reader = source.reader(0);
+    let mut survey = Survey::default();
     if source.plan.prefix.is_empty() {
         // etcd requires a separate permission for listing leases. Try it now, so that a missing
         // permission fails the import before anything is written.
@@ -155,7 +156,8 @@ fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
 /// Records in the store that the import is complete. Sidecars (the proxies that serve etcd's API)
 /// wait for this record if they run with `--etcd-await-import`.
 async fn record(cluster: &dyn KvClient, source: &Source<'_>) -> Result<(), Failure> {
-    let (prefix, (addrs, is_in_use)) = (source.plan.prefix.clone(), reach::serving(source).await);
+    let prefix = source.plan.prefix.clone();
+    let (addrs, is_in_use) = reach::serving(source).await;
     // The record includes the addresses at which etcd still serves. Sidecars use them to recognise
     // a *rehearsal*: a trial import while etcd is in use.
     let step = ImportStep::CompleteFrom { prefix, source: addrs.into() };

@@ -40,7 +40,8 @@ impl Parts {
     }
 
     pub(super) async fn next(&mut self, source: &mut Source<'_>) -> Result<Option<Part>, Failure> {
-        let (mut part, mut bytes) = (Part::default(), 0);
+        let mut part = Part::default();
+        let mut bytes = 0;
         while part.items.len() < self.keys_max {
             if self.ahead.is_none() {
                 self.ahead = source.next(&mut self.reader).await?;
@@ -83,8 +84,10 @@ pub(super) async fn compare(
     is_copy: impl Fn(&Item) -> bool,
     are_equal: impl Fn(&Item, &Item) -> bool,
 ) -> Result<Compared, Failure> {
-    let (mut reader, mut pages) = (source.reader(0), Pages::new(keys, None));
-    let (mut theirs, mut ours) = (source.next(&mut reader).await?, VecDeque::new());
+    let mut reader = source.reader(0);
+    let mut pages = Pages::new(keys, None);
+    let mut theirs = source.next(&mut reader).await?;
+    let mut ours = VecDeque::new();
     let mut compared = Compared::default();
     loop {
         if ours.is_empty() {

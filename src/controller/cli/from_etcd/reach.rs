@@ -52,9 +52,8 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let probes =
         urls.iter().map(|url| timeout(PROBE_TIMEOUT, probe(source, url, cluster_id(&list))));
     let mut live: Vec<_> = join_all(probes).await.into_iter().flatten().flatten().collect();
-    let (own, has_port) = (source.client().await.peer, |url: &str, of: &SocketAddr| {
-        url.ends_with(&format!(":{}", of.port()))
-    });
+    let own = source.client().await.peer;
+    let has_port = |url: &str, of: &SocketAddr| url.ends_with(&format!(":{}", of.port()));
     // `own` is the address from which the data was imported. Count it as live if any member
     // advertises its port, even if all probes failed. A probe can fail while etcd is serving, for
     // example if we lack a certificate for the URL or can reach etcd only through a tunnel.

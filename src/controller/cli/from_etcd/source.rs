@@ -106,7 +106,9 @@ pub(super) fn files(plan: &EtcdSource) -> TlsFiles {
 /// Connects to etcd. Retries if the port is closed, because etcd may be restarting. There is no
 /// need to wait for etcd to elect a leader, because etcd holds calls until it has one.
 async fn connect(cluster: &dyn KvClient, plan: &EtcdSource) -> Result<Client, Status> {
-    let (files, started, mut has_notified) = (files(plan), Instant::now(), false);
+    let files = files(plan);
+    let started = Instant::now();
+    let mut has_notified = false;
     loop {
         let client = timeout(CONNECT_MAX, Client::connect(&plan.endpoint, &files)).await;
         let may_wait = !plan.is_dry_run && started.elapsed() < RESTART_MAX;
@@ -198,7 +200,8 @@ impl Source<'_> {
 
     /// Creates a cursor that reads at `revision`, where 0 means the latest revision.
     pub(super) fn reader(&self, revision: i64) -> Reader {
-        let (prefix, zero) = (self.plan.prefix.clone(), Bytes::from_static(&[0]));
+        let prefix = self.plan.prefix.clone();
+        let zero = Bytes::from_static(&[0]);
         let range_end = KeyRange::Prefix(&prefix).end().map_or(zero.clone(), Bytes::from);
         let key = if prefix.is_empty() { zero } else { prefix };
         let next = RangeRequest { key, range_end, limit: PAGE_KEYS, ..RangeRequest::default() };

@@ -112,14 +112,16 @@ async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
 /// Checks, before anything is written, that etcd accepts the largest key and has room for all keys.
 async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(), Failure> {
     let mut pages = Pages::new(KeyRange::Prefix(etcd.plan.prefix.clone()), None);
-    let (mut bytes, mut largest) = (0, None);
+    let mut bytes = 0;
+    let mut largest = None;
     while let Some(items) = pages.next(cluster).await? {
         let copied = items.into_iter().filter(|item| item.lease.is_none());
         let copied = copied.inspect(|item| bytes += (item.key.len() + item.value.len()) as u64);
         largest = copied.chain(largest).max_by_key(Item::bytes);
     }
     if let Some(item) = largest.filter(|item| item.bytes() > BATCH_BYTES) {
-        let (key, bytes) = (printable(&item.key), item.value.len());
+        let key = printable(&item.key);
+        let bytes = item.value.len();
         // Test the size with a request that writes nothing: the put goes into the `failure` branch,
         // which a transaction without comparisons never runs.
         let failure = batches([item].into_iter()).remove(0).success;
@@ -138,7 +140,8 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
     let capacity: Capacity =
         etcd.request(Method::Status.grpc_path(), &Empty {}).await.unwrap_or_default();
     let needed = bytes + capacity.db_size_in_use.cast_unsigned();
-    let (needs, hint) = (format!("etcd needs at least {}", size(needed)), "--quota-backend-bytes");
+    let needs = format!("etcd needs at least {}", size(needed));
+    let hint = "--quota-backend-bytes";
     match u64::try_from(capacity.db_size_quota) {
         Ok(quota @ 1..) if needed > quota => {
             let message = format!("nothing was written: {needs}, but its quota is {}", size(quota));
@@ -174,7 +177,8 @@ async fn check_history(etcd: &Source<'_>, revision: u64, newest: i64) -> Result<
 
 /// Splits `items` into transactions that fit within etcd's default limits.
 fn batches(items: impl Iterator<Item = Item>) -> Vec<TxnRequest> {
-    let (mut batches, mut bytes) = (Vec::<TxnRequest>::new(), 0);
+    let mut batches = Vec::<TxnRequest>::new();
+    let mut bytes = 0;
     for item in items {
         let size = item.bytes();
         let put = PutRequest { key: item.key, value: item.value, ..PutRequest::default() };
@@ -201,8 +205,8 @@ async fn copy(
     revision: u64,
 ) -> Result<Vec<Bytes>, Failure> {
     let keys = KeyRange::Prefix(etcd.plan.prefix.clone());
-    let (mut pages, mut leased) =
-        (Pages::new(keys, (revision > 0).then_some(revision)), Vec::new());
+    let mut pages = Pages::new(keys, (revision > 0).then_some(revision));
+    let mut leased = Vec::new();
     while let Some(items) = pages.next(cluster).await? {
         // Each key shares the buffer of its page. Copy the skipped keys, so that keeping them does
         // not keep the whole page in memory.
@@ -227,7 +231,8 @@ async fn compare(
     revision: u64,
 ) -> Result<(u64, u64), Failure> {
     let mut pages = Pages::new(KeyRange::Prefix(etcd.plan.prefix.clone()), None);
-    let (mut reader, mut keys) = (etcd.reader(0), 0);
+    let mut reader = etcd.reader(0);
+    let mut keys = 0;
     while let Some(items) = pages.next(cluster).await? {
         for ours in items.into_iter().filter(|item| item.lease.is_none()) {
             let theirs = etcd.next(&mut reader).await?.ok_or_else(|| changed(&ours.key))?;
@@ -264,7 +269,8 @@ async fn check_unchanged(
     if txn(cluster, Txn::default()).await?.revision == revision {
         return Ok(());
     }
-    let (mut pages, mut keys) = (Pages::new(KeyRange::Prefix(plan.prefix.clone()), None), 0);
+    let mut pages = Pages::new(KeyRange::Prefix(plan.prefix.clone()), None);
+    let mut keys = 0;
     while let Some(items) = pages.next(cluster).await? {
         for item in items {
             if item.revision > revision {

@@ -89,13 +89,15 @@ pub(super) struct Users {
 /// Reads etcd's users and their roles, and converts them.
 async fn list(source: &Source<'_>) -> Result<Users, Status> {
     let users: NameList = source.request("/etcdserverpb.Auth/UserList", &Empty {}).await?;
-    let (mut lines, [name_max, rights_max]) = (Vec::new(), USER_BYTES_MAX);
+    let mut lines = Vec::new();
+    let [name_max, rights_max] = USER_BYTES_MAX;
     let mut listed = BTreeMap::new();
     if users.names.len() > USERS_MAX {
         lines.push(format!("# A sidecar supports at most {USERS_MAX} users: remove the others."));
     }
     for name in users.names {
-        let (user, mut grants) = (Named { name }, BTreeSet::new());
+        let user = Named { name };
+        let mut grants = BTreeSet::new();
         let shown = json!(user.name);
         let roles: NameList = source.request("/etcdserverpb.Auth/UserGet", &user).await?;
         let mut all = Vec::new();
@@ -155,7 +157,8 @@ pub(super) fn check_certificates(plan: &EtcdSource) -> Result<String, Failure> {
     let verifier = Pem::read(authorities).and_then(|file| tls::client_verifier(&file, None));
     let verifier = verifier.map_err(refused)?;
     let all = Pem::read(file).and_then(|file| file.certificates()).map_err(refused)?;
-    let (mut lines, mut faults) = (String::new(), Vec::new());
+    let mut lines = String::new();
+    let mut faults = Vec::new();
     for certificate in &all {
         let Some(facts) = CertFields::of(certificate) else { continue };
         // Skip CA certificates, recognised by having issued another certificate in the file.

@@ -69,7 +69,8 @@ fn to_text(file: &Path, diagnosis: &Diagnosis) -> String {
         };
         rows.push(("signed by", format!("{signer} ({ca})")));
         rows.push(("names", principals.join(" ")));
-        let (after, before) = (at(facts.valid_after), at(facts.valid_before));
+        let after = at(facts.valid_after);
+        let before = at(facts.valid_before);
         rows.push(("valid", format!("from {after} until {before}")));
         for (option, value) in &facts.options {
             rows.push(("only", format!("{option} {value}")));

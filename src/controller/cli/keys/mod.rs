@@ -353,7 +353,8 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
         IssuedState::CaUnknown => "CA unknown",
     };
     let rows = issued.iter().map(|one| {
-        let (id, role) = (one.key_id.clone(), one.role.name().to_owned());
+        let id = one.key_id.clone();
+        let role = one.role.name().to_owned();
         let reason = one.reason.clone().unwrap_or_default();
         let state = state(one).to_owned();
         let rights = match (&one.permissions, &one.person) {

@@ -63,7 +63,8 @@ impl PeopleArgs {
 
     /// Parses the arguments recorded in a journal into node names and flags.
     fn split(args: &[String]) -> (Vec<String>, PeopleArgs) {
-        let (mut nodes, mut given) = (Vec::new(), PeopleArgs::default());
+        let mut nodes = Vec::new();
+        let mut given = PeopleArgs::default();
         for word in args {
             if let Some(name) = word.strip_prefix(PERSON) {
                 given.people.push(name.to_owned());
@@ -97,7 +98,8 @@ impl KeysCommand<'_> {
                 hint,
             ));
         }
-        let (wanted, args) = (people.request(nodes), [nodes, &people.args()].concat());
+        let wanted = people.request(nodes);
+        let args = [nodes, &people.args()].concat();
         let mut renewal = None;
         // If any certificate could not be renewed, the journal records the run as failed.
         let ran = self.run(&KeyOperation::Renew(args), |keys, on_step| {

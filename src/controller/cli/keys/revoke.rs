@@ -76,7 +76,8 @@ fn must_be_revocable(what: &str) -> Result<(), Failure> {
 /// It means the file if no such name is known, or if the file holds the only key that the name
 /// uses. It means the name if the file holds no key. Otherwise it is ambiguous, which is an error.
 fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Target, Failure> {
-    let (keys, now) = (cluster.existing_keys()?, SystemTime::now());
+    let keys = cluster.existing_keys()?;
+    let now = SystemTime::now();
     let node_key = keys.node_path(word, NODE_KEY);
     let mut issued = keys.issued()?;
     issued.retain(|it| it.person.as_deref() == Some(word));

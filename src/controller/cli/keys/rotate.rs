@@ -68,7 +68,8 @@ impl KeysCommand<'_> {
         let operation = KeyOperation::RotateNode(node.to_owned());
         let work = self.run(&operation, |keys, on_step| keys.rotate_node(node, on_step));
         let replaced = work?;
-        let (key, revoked) = (&replaced.key, &replaced.revoked);
+        let key = &replaced.key;
+        let revoked = &replaced.revoked;
         let lines = revoked.lines().join(", ");
         let epoch = revoked.epoch;
         let text = format!("the key of {node} is {key}; revoked {lines}; trust bundle {epoch}\n");
@@ -160,7 +161,8 @@ impl KeysCommand<'_> {
     /// Builds the reply that reports which stage a CA rotation has reached.
     fn rotated(self, rotated: &Rotated) -> Result<Reply, Failure> {
         let keys = self.cluster.existing_keys()?;
-        let (role, epoch) = (rotated.role, keys.trust_bundle().epoch);
+        let role = rotated.role;
+        let epoch = keys.trust_bundle().epoch;
         let signer = certify::print(keys.signing_key(role)?);
         let nodes = if rotated.delivered.iter().any(|one| one.reached == DeliveryState::LeftOut) {
             "every node that was not left out"

@@ -41,7 +41,8 @@ use std::time::Duration;
 
 /// Waits for the lock, runs the command, and returns its exit status.
 pub(super) async fn run(client: &dyn KvClient, plan: &HoldPlan) -> Result<u8, Failure> {
-    let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
+    let reaper = Reaper::start()?;
+    let mut signals = Signals::forwarded()?;
     let mut status = 0;
     let stop = async { status = exit::by_signal(cancel_signal(&mut signals, plan).await.as_raw()) };
     let note = plan.note.clone().unwrap_or_else(|| own_note(OsStr::from_bytes(&plan.command[0])));

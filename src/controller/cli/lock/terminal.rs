@@ -39,7 +39,8 @@ impl Terminal {
         // foreground whenever standard input is a terminal.
         let is_wanted =
             io::stdin().is_terminal() && (io::stdout().is_terminal() || is_ignored(Signal::TTIN));
-        let (file, own_group) = (File::open("/dev/tty").ok()?, own_group()?);
+        let file = File::open("/dev/tty").ok()?;
+        let own_group = own_group()?;
         Some(Terminal { file, own_group, is_wanted, was_lent: false })
     }
 

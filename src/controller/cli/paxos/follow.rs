@@ -57,7 +57,8 @@ fn start(reaper: &Reaper, plan: &FollowPlan, mirror: &Mirror) -> io::Result<Opti
 /// Watches until a termination signal arrives or the command has succeeded `plan.limit` times.
 /// Waits for a running command to exit, then returns the exit status for `paxos`.
 pub(super) async fn run(cluster: &dyn KvClient, plan: &FollowPlan) -> Result<u8, Failure> {
-    let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
+    let reaper = Reaper::start()?;
+    let mut signals = Signals::forwarded()?;
     let running = RefCell::new(None);
     let terminated = async {
         loop {
@@ -87,10 +88,13 @@ async fn follow(
     reaper: &Reaper,
     running: &RefCell<Option<Child>>,
 ) -> Result<u8, Failure> {
-    let (mut mirror, mut left) = (Mirror::new(plan.keys.clone()), plan.limit.unwrap_or(u64::MAX));
+    let mut mirror = Mirror::new(plan.keys.clone());
+    let mut left = plan.limit.unwrap_or(u64::MAX);
     // `due` is when the next run is wanted, if one is. `pause` is the next retry delay, and
     // `not_before` enforces the minimum interval between runs.
-    let (mut due, mut pause, mut has_run) = (None, PAUSES.0, false);
+    let mut due = None;
+    let mut pause = PAUSES.0;
+    let mut has_run = false;
     let mut not_before = Instant::now();
     while left > 0 {
         let current = running.borrow().clone();

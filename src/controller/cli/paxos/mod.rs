@@ -200,8 +200,10 @@ fn version() -> CommandResult {
 /// remaining arguments. Error hints include that text in the commands that they suggest.
 fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Failure> {
     let mut route = Route::default();
-    let (mut rest, mut typed) = (Vec::new(), String::new());
-    let (mut verb, mut operands) = (None::<&VerbSpec>, 0);
+    let mut rest = Vec::new();
+    let mut typed = String::new();
+    let mut verb = None::<&VerbSpec>;
+    let mut operands = 0;
     let has_dashes = args.iter().any(|arg| arg == b"--");
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {

@@ -54,7 +54,8 @@ impl Drop for Check {
 /// Runs the health check once. `line` is its shell command, and `pause` is the check interval. The
 /// error describes how the check failed.
 async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
-    let (mut shell, limit) = (Command::new("/bin/sh"), CHECK_TIME.max(*pause));
+    let mut shell = Command::new("/bin/sh");
+    let limit = CHECK_TIME.max(*pause);
     shell.arg("-c").arg(OsStr::from_bytes(line)).process_group(0);
     let spawned = reaper.spawn(shell.stdin(Stdio::null()).stdout(Stdio::null()));
     let run = Check(spawned.map_err(|error| format!("cannot be run ({error})"))?);
@@ -70,7 +71,8 @@ pub(super) async fn run(cluster: &dyn KvClient, plan: &RegisterPlan) -> Result<u
     let note = own_note(OsStr::from_bytes(&plan.command[0]));
     let mut registrar =
         Registrar::new(plan.key.clone(), plan.value.clone(), plan.ttl_seconds, note);
-    let (reaper, mut signals) = (Reaper::start()?, Signals::forwarded()?);
+    let reaper = Reaper::start()?;
+    let mut signals = Signals::forwarded()?;
     tokio::select! {
         biased;
         (signal, _) = child::forward_until(None, &mut signals, &TERMINATING) => {
@@ -159,10 +161,11 @@ async fn keep(
     registrar: &mut Registrar,
 ) -> Infallible {
     let Some(wanted) = &plan.check else { return registrar.keep(cluster).await };
-    let (mut result, next) = (check(reaper, wanted).await, async || {
+    let mut result = check(reaper, wanted).await;
+    let next = async || {
         sleep(wanted.1).await;
         check(reaper, wanted).await
-    });
+    };
     loop {
         if let Err(why) = &result {
             cluster

@@ -115,7 +115,8 @@ async fn send_request(
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
         let may_retry = has_id || (request.verb.needs_quorum() && endpoints.len() > 1);
         let mut printer = Printer::new(&request, may_retry);
-        let (line, limit) = (request.to_line(), left.max(ACCEPT_TIMEOUT_MIN));
+        let line = request.to_line();
+        let limit = left.max(ACCEPT_TIMEOUT_MIN);
         let needs_quorum = search.state.wants_quorum() && !endpoint.forces_command();
         let stream =
             match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer).await {
@@ -283,7 +284,8 @@ impl<'a> Search<'a> {
 
     /// Backs off and starts the next round. Returns false if the search should give up.
     async fn next_round(&mut self, verb: &Verb) -> bool {
-        let (wait, elapsed) = (self.backoff.next_wait(), self.started.elapsed());
+        let wait = self.backoff.next_wait();
+        let elapsed = self.started.elapsed();
         self.errors.end_round();
         self.waiting = self.endpoints.iter().collect();
         if self.state == RetryState::SkippedNode {

@@ -40,7 +40,8 @@ static EXITS_ON_SIGTERM: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(t
 /// signals to process 1 unless it has a handler.
 pub(super) fn exit_on_sigterm_as_init() {
     if std::process::id() == 1 {
-        let (signal, flag) = (Signal::TERM.as_raw(), Arc::clone(&EXITS_ON_SIGTERM));
+        let signal = Signal::TERM.as_raw();
+        let flag = Arc::clone(&EXITS_ON_SIGTERM);
         let status = crate::cli::exit::by_signal(signal).into();
         let _stays_ignored = signal_hook::flag::register_conditional_shutdown(signal, status, flag);
     }

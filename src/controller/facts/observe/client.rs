@@ -60,7 +60,9 @@ impl Contact {
     pub fn at(name: &str, address: &str) -> Option<Contact> {
         let (host, port) = address.rsplit_once(':')?;
         let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        let (name, host, port) = (name.to_owned(), bare.to_owned(), port.parse().ok()?);
+        let name = name.to_owned();
+        let host = bare.to_owned();
+        let port = port.parse().ok()?;
         Some(Contact { name, host, port, proxy: None })
     }
 }
@@ -101,7 +103,8 @@ impl NodeClient {
             let hint = ctl_hint!("set the clock if it is wrong; otherwise: {}", "keys renew");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
-        let (key, certificate) = (Arc::new(key), Box::new(certificate));
+        let key = Arc::new(key);
+        let certificate = Box::new(certificate);
         Ok(NodeClient {
             runtime,
             cluster: cluster.to_owned(),
@@ -174,7 +177,8 @@ impl NodeClient {
         limit: Duration,
     ) -> BTreeMap<String, NodeResponse> {
         let query = |node: &Contact| {
-            let (name, endpoint) = (node.name.clone(), self.endpoint(node));
+            let name = node.name.clone();
+            let endpoint = self.endpoint(node);
             async move {
                 let output = run_on_node(&endpoint, "paxos status -o json", limit).await;
                 (name, output.and_then(read_status))

@@ -108,7 +108,8 @@ impl ClusterFaults {
     /// otherwise healthy members is broken, it is not known which end is at fault. This function
     /// then blames the follower with the most broken links, or all such followers in case of a tie.
     pub(crate) fn faulty_nodes(&self) -> BTreeSet<String> {
-        let (mut faulty, mut links) = (BTreeSet::new(), BTreeSet::new());
+        let mut faulty = BTreeSet::new();
+        let mut links = BTreeSet::new();
         for fault in &self.faults {
             match fault.impairment() {
                 (node, Impairment::NoLinkTo(peer)) => links.extend([(node, peer), (peer, node)]),

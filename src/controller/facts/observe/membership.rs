@@ -150,7 +150,8 @@ impl Membership {
     /// starts with no leader and no faults.
     pub(crate) fn availability(&self) -> Availability<'_> {
         let members = self.members.iter().map(|it| (it.name.as_str(), it.role_set())).collect();
-        let (phase1, phase2) = (self.phase1, self.phase2);
+        let phase1 = self.phase1;
+        let phase2 = self.phase2;
         Availability { phase1, phase2, leader: None, members, impairments: Vec::new() }
     }
 

@@ -54,7 +54,8 @@ mod tests {
                 .map(|text| format!("2026-11-29T11:03:46Z  INFO cli::daemon: {text}"))
                 .collect()
         };
-        let (begins, ready) = ("starts node=n1 version=\"0.1.0\"", "ready node=n1 addresses=[]");
+        let begins = "starts node=n1 version=\"0.1.0\"";
+        let ready = "ready node=n1 addresses=[]";
         let table: [(&[&str], Option<&str>); 8] = [
             (&[], None),
             (&["an election"], None),

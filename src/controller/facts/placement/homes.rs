@@ -149,8 +149,8 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
     let is_it =
         |other: &&OtherNode| other.cluster == cluster.topology.cluster && other.name == node.name;
     if let Some(other) = found.held.iter().filter_map(|holder| holder.node.as_ref()).find(is_it) {
-        let ((at, expected), user) =
-            (above(&other.directory, &node.data_dir), Some(other.user.clone()));
+        let (at, expected) = above(&other.directory, &node.data_dir);
+        let user = Some(other.user.clone());
         return Some(Location::Directory { at, expected, user, runs: true });
     }
     let recorded = recorded_directory(cluster, &node.name);

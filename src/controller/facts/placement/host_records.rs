@@ -29,7 +29,8 @@ struct HostRecord {
 
 impl HostRecord {
     fn of(node: &NodeSpec) -> HostRecord {
-        let (connection, directory) = (node.connection.clone(), node.data_dir.clone());
+        let connection = node.connection.clone();
+        let directory = node.data_dir.clone();
         HostRecord { connection, directory, paths: NodePaths::of(node) }
     }
 

@@ -145,7 +145,8 @@ pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray>
 /// it, or does not exist anywhere.
 pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Option<Stray> {
     let node = cluster.topology.node(name);
-    let (named, recorded) = (node.map(NodePaths::of), recorded_paths(cluster, name));
+    let named = node.map(NodePaths::of);
+    let recorded = recorded_paths(cluster, name);
     if let (Some(named), Some(recorded)) = (&named, &recorded)
         && (&named.connection, &named.directory) == (&recorded.connection, &recorded.directory)
     {

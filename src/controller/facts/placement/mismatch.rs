@@ -89,7 +89,8 @@ impl Mismatch {
     }
 
     pub(super) fn hint(&self, nodes: &[String]) -> String {
-        let (names, list) = (nodes.join(", "), nodes.join(","));
+        let names = nodes.join(", ");
+        let list = nodes.join(",");
         let restore = format!(
             "give {names} the ansible_host, ansible_user, ansible_become and paxos_data_dir of the \
              last deployment"
@@ -195,7 +196,8 @@ fn compare(
         return None;
     }
     let is_one_host = other.connection == node.connection && other.directory != node.data_dir;
-    let (at, expected) = (other.directory.clone(), node.data_dir.clone());
+    let at = other.directory.clone();
+    let expected = node.data_dir.clone();
     match (is_one_host, !runs && has_data(found)) {
         (true, true) => Some(Mismatch::TwoLogs { at, expected }),
         (true, false) => Some(Mismatch::Directory { at, expected, runs }),

@@ -53,7 +53,8 @@ fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> 
     } else if is_own || system::account().is_some_and(is_owner) {
         Ok(DirectoryState::Held)
     } else {
-        let (directory, user) = (directory.display(), found.uid());
+        let directory = directory.display();
+        let user = found.uid();
         Err(format!("{directory} belongs to another user ({user}) and is not empty"))
     }
 }

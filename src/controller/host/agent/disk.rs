@@ -160,7 +160,8 @@ mod tests {
     fn the_next_check_removes_the_file_of_a_killed_one() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
-        let (old, young) = (".paxos-check-0123456789abcdef", ".paxos-check-fedcba9876543210");
+        let old = ".paxos-check-0123456789abcdef";
+        let young = ".paxos-check-fedcba9876543210";
         let others = [".paxos-check-notes", "paxos-check-0123456789abcdef"];
         let link = ".paxos-check-00000000000000ff";
         for name in [&[old, young][..], &others].concat() {

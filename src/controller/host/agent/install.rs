@@ -173,7 +173,8 @@ pub(crate) fn receive_executable(
         let mut to = OpenOptions::new();
         let mut to = to.write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
         let mut from = File::open(source)?;
-        let (mut copied, total) = (0, from.metadata()?.len());
+        let mut copied = 0;
+        let total = from.metadata()?.len();
         loop {
             let chunk = io::copy(&mut from.by_ref().take(CHUNK_BYTES as u64), &mut to)?;
             if chunk == 0 {

@@ -59,7 +59,9 @@ impl Service for NodePaths {
         // Give the unit the binary's real path, and not the symlink to the current version, which a
         // later deployment changes. If the unit used that symlink, a crash or a reboot could
         // upgrade the node before the deployment is ready to restart it.
-        let (executable, directory, listen) = (&system::current()?, &self.directory, &self.listen);
+        let executable = &system::current()?;
+        let directory = &self.directory;
+        let listen = &self.listen;
         systemd.install(&systemd::Service { cluster, directory, listen, executable })
     }
 

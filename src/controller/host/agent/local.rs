@@ -250,7 +250,8 @@ mod tests {
         let host = host();
         let files = ["keys/bundle".to_owned()];
         let wanted = Wanted { executable: None, files: &files };
-        let (lines, key) = (host.log_tail(paths, 9), host.ensure_node_key(paths, "n1"));
+        let lines = host.log_tail(paths, 9);
+        let key = host.ensure_node_key(paths, "n1");
         // The tests must not spawn a real node. Call `start` only if the test has replaced the log
         // file with a FIFO or a symlink, because `start` then fails before it spawns a process.
         let log = fs::symlink_metadata(paths.path(names::OUTPUT));

@@ -61,7 +61,8 @@ fn chown_recursively(
     owner: Account,
     depth: usize,
 ) -> io::Result<()> {
-    let (user, group) = (Some(owner.user), Some(owner.group));
+    let user = Some(owner.user);
+    let group = Some(owner.group);
     if let Ok(inner) = folder.folder(name) {
         let held = inner.held_path();
         if fs::metadata(&held)?.uid() == 0 {
@@ -100,7 +101,8 @@ pub(crate) fn hint(paths: &NodePaths) -> Option<String> {
     }
     let seen = paths.directory.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?)));
     let (path, found) = seen?;
-    let (directory, me) = (paths.directory.display(), this_user());
+    let directory = paths.directory.display();
+    let me = this_user();
     Some(if found.uid() == rustix::process::geteuid().as_raw() {
         format!(
             "some files belong to another user, possibly after a run with sudo; restore their \

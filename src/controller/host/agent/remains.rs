@@ -67,7 +67,8 @@ fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Resu
     let (Some(output), Some(errors)) = (child.stdout.take(), child.stderr.take()) else {
         return Err("cannot capture the output of the node's binary".to_owned());
     };
-    let (mut output, stderr_tail) = (TimedReader::new(output), StderrCollector::new(errors));
+    let mut output = TimedReader::new(output);
+    let stderr_tail = StderrCollector::new(errors);
     let deadline = Instant::now() + limit;
     let response = read_frame(|part| output.read_exact(part, deadline));
     if response.is_err() {

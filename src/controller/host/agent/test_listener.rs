@@ -85,7 +85,8 @@ impl TestListener {
         let (options, ca) = options(node, cluster, callers).map_err(|error| error.to_string())?;
         let stop = CancellationToken::new();
         let (listens, bound) = sync_channel(1);
-        let (addresses, until) = (listen.to_vec(), stop.clone());
+        let addresses = listen.to_vec();
+        let until = stop.clone();
         let thread = std::thread::Builder::new().name("stand-in".to_owned());
         let thread = thread.spawn(move || serve(&addresses, options, &until, &listens));
         let thread = Some(thread.map_err(|error| format!("cannot start a thread: {error}"))?);
@@ -129,13 +130,15 @@ fn options(
     let signer = certify::new_key("stand-in")?;
     let key = certify::new_key("stand-in")?;
     let valid = Validity { after: UNIX_EPOCH, before: UNIX_EPOCH + VALID_FOR };
-    let (subject, dummy_id) = (key.public_key(), NodeId(0));
+    let subject = key.public_key();
+    let dummy_id = NodeId(0);
     let host_certificate = certify::host_certificate(&signer, subject, node, cluster, 1, valid)?;
     // The listener dials no node, so this certificate is never presented.
     let peer_certificate =
         certify::peer_certificate(&signer, subject, dummy_id, cluster, 1, valid)?;
     let key = Arc::new(key);
-    let (host_key, peer_key) = (Arc::clone(&key), key);
+    let host_key = Arc::clone(&key);
+    let peer_key = key;
     let keys = NodeKeys { host_key, host_certificate, peer_key, peer_certificate };
     let people = callers.iter().map(|line| {
         let key = PublicKey::from_openssh(line.trim())?;

@@ -202,7 +202,9 @@ impl Bootstrap {
                     line => before = line,
                 }
             }
-            let (system, architecture, user) = (line()?, line()?, line()?);
+            let system = line()?;
+            let architecture = line()?;
+            let user = line()?;
             let machine = Machine { system, architecture, user, home: line()?.into() };
             Ok((machine, line()?, line()?))
         };

@@ -171,7 +171,8 @@ mod tests {
     fn a_child_ends_when_it_is_dropped() {
         let mut child = ignoring_sigint("cat");
         let mut child = child.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (_input, mut output) = (child.stdin.take(), child.stdout.take().unwrap());
+        let _input = child.stdin.take();
+        let mut output = child.stdout.take().unwrap();
         let guard = ChildGuard::new(child);
         assert!(running().contains(&guard.id()));
         drop(guard);

@@ -79,7 +79,8 @@ impl HostPool {
 impl Host for HostPool {
     fn call(&self, call: Call) -> Result<Answer, HostError> {
         let (ref paths, what) = call.subject();
-        let (node, host) = (paths.node.clone(), self.host(paths));
+        let node = paths.node.clone();
+        let host = self.host(paths);
         if call.takes_long() {
             self.watched.during(&node, &what, || host.call(call))
         } else {

@@ -178,10 +178,12 @@ impl Login {
         ssh.process_group(0);
         let login = LoginAttempt::begin(&self.host, port);
         let mut child = ssh.spawn().ok()?;
-        let (stderr, (sender, errors)) = (child.stderr.take(), mpsc::sync_channel(1));
+        let stderr = child.stderr.take();
+        let (sender, errors) = mpsc::sync_channel(1);
         std::thread::spawn(move || sender.send(stderr.map(std::io::read_to_string)));
         let errors = errors.recv_timeout(FORWARDING_TEST_TIMEOUT);
-        let (output, child) = (child.stdout.take(), ChildGuard::new(child));
+        let output = child.stdout.take();
+        let child = ChildGuard::new(child);
         // After a timeout, let `ssh` finish its login in the background, because sshd penalises a
         // client that disconnects before logging in.
         if let (Err(_), Some(output)) = (&errors, output) {

@@ -121,7 +121,8 @@ impl PodHost {
         };
         // `last` describes the latest observation, for the error message. `unchanged_since` is the
         // time since which the container has been reachable without a new node.
-        let (mut last, mut unchanged_since) = (String::new(), None);
+        let mut last = String::new();
+        let mut unchanged_since = None;
         let poll = || -> Result<Option<u32>, HostError> {
             check_stop_signal(STOP_GRACE).map_err(|stopped| failed(&stopped.message))?;
             self.agent.try_again();

@@ -107,7 +107,8 @@ impl Host for RemoteHost {
         source: &Path,
     ) -> Result<(), HostError> {
         self.with_sidecar(at, paths, |session, login| {
-            let (private, program) = (!paths.is_system_wide(), paths.program());
+            let private = !paths.is_system_wide();
+            let program = paths.program();
             Session::put(session, login, private, source, &program, SIDECAR_AGENT, |_, _| {})
                 .map_err(|error| error.on_host(&paths.as_node(at), "install the binary"))
         })
@@ -348,7 +349,8 @@ impl RemoteHost {
             }
         };
         if Self::inspect_by_shell(session, paths)?.directory {
-            let (executable, directory) = (paths.executable(), paths.directory.display());
+            let executable = paths.executable();
+            let directory = paths.directory.display();
             let reason =
                 format!("{} is missing, although {directory} exists", executable.display());
             let hint = "deploy again to reinstall the binary, then retry this command";

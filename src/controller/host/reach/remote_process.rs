@@ -78,7 +78,8 @@ impl RemoteProcess {
             ConnectError::new(reason, "add the key for the jump host to an ssh-agent")
         })?;
         let deadline = started.as_ref().map_or_else(|_| Instant::now(), |(_, at)| *at + limit);
-        let (host, child) = (Destination::Host(login.clone()), started.map(|(child, _)| child));
+        let host = Destination::Host(login.clone());
+        let child = started.map(|(child, _)| child);
         Ok((RemoteProcess::of(host, child, SSH, NO_CLIENT)?, deadline))
     }
 
@@ -110,7 +111,8 @@ impl RemoteProcess {
                 REPORT_DEFECT,
             ));
         };
-        let (output, stderr_tail) = (TimedReader::new(output), StderrCollector::new(errors));
+        let output = TimedReader::new(output);
+        let stderr_tail = StderrCollector::new(errors);
         Ok(RemoteProcess {
             target,
             child,
@@ -148,7 +150,8 @@ impl RemoteProcess {
 
     /// Like [`RemoteProcess::send`], but times out after `limit`.
     pub(super) fn send_within(&mut self, bytes: &[u8], limit: Duration) -> io::Result<()> {
-        let (begun, _watchdog) = (Instant::now(), self.kill_after(limit));
+        let begun = Instant::now();
+        let _watchdog = self.kill_after(limit);
         match self.send(bytes) {
             // The write failed because the watchdog killed the process.
             Err(_) if begun.elapsed() >= limit => Err(io::ErrorKind::TimedOut.into()),
@@ -162,7 +165,8 @@ impl RemoteProcess {
         call: &impl Serialize,
         limit: Duration,
     ) -> io::Result<A> {
-        let (deadline, mut frame) = (Instant::now() + limit, Vec::new());
+        let deadline = Instant::now() + limit;
+        let mut frame = Vec::new();
         write_frame(&mut frame, call)?;
         self.send_within(&frame, limit)?;
         read_frame(|into| self.output.read_exact(into, deadline))

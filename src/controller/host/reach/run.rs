@@ -113,11 +113,13 @@ fn kubectl_failed(ran: &CommandOutput) -> bool {
 fn capture(command: &mut Command) -> io::Result<CommandOutput> {
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
-    let (output, errors) = (child.stdout.take(), child.stderr.take());
+    let output = child.stdout.take();
+    let errors = child.stderr.take();
     // This channel carries no messages. It disconnects when the thread below finishes.
     let (until_the_end, ended) = sync_channel::<()>(0);
     let kept_errors = Arc::new(Mutex::new(Vec::new()));
-    let (into, from) = (Arc::clone(&kept_errors), errors);
+    let into = Arc::clone(&kept_errors);
+    let from = errors;
     std::thread::spawn(move || {
         let _dropped_last = until_the_end;
         keep(from, &into);

@@ -91,7 +91,8 @@ fn failure(paths: &SidecarPaths, what: &str, error: &io::Error) -> Failure {
 /// Fails if the sidecar's `owner` file exists and matches none of `owners`, which means that the
 /// sidecar was installed for another cluster or host.
 fn must_be_ours(paths: &SidecarPaths, owners: &[String]) -> Result<(), Failure> {
-    let (name, path) = (&paths.name, paths.file(OWNER));
+    let name = &paths.name;
+    let path = paths.file(OWNER);
     let owner = unless_missing(fs::read_to_string(&path));
     let owner = owner.map_err(|error| failure(paths, "inspect it", &error))?;
     if owner.is_none_or(|owner| owners.contains(&owner)) {
@@ -281,7 +282,8 @@ fn remove(paths: &SidecarPaths) -> io::Result<SidecarState> {
         paths.program_directory(),
     ];
     directories.dedup();
-    let (mut left, copies) = (Vec::new(), Vec::from_iter(copies::names()));
+    let mut left = Vec::new();
+    let copies = Vec::from_iter(copies::names());
     let names: Vec<&str> = copies.iter().map(String::as_str).chain(paths::ALL).collect();
     for directory in &directories {
         let others = remove_known(Confined::open(directory), &names)?;

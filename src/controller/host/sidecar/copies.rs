@@ -69,7 +69,8 @@ fn check_replacement(paths: &SidecarPaths, name: &str, new: &Pem) -> Result<(), 
 pub(super) fn read(paths: &SidecarPaths, originals: &Originals) -> Contents {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let checked = |name: &str, path: &PathBuf| {
-        let (file, path) = (Pem::read(path)?, path.display());
+        let file = Pem::read(path)?;
+        let path = path.display();
         match name {
             _ if file.bytes().trim_ascii().is_empty() => Err(format!("{path} is empty")),
             _ if expiry(name, &file).is_some_and(|end| end < now) => {
@@ -108,13 +109,15 @@ pub(super) fn compare(
 ) -> io::Result<Vec<CopyState>> {
     let mut states = Vec::new();
     for (name, content) in read(paths, originals) {
-        let (copy, source) = (Pem::read(&paths.file(&name)).ok(), originals[&name].clone());
+        let copy = Pem::read(&paths.file(&name)).ok();
+        let source = originals[&name].clone();
         let new = content.as_ref().ok().map(Pem::bytes);
         let new = new.filter(|new| copy.as_ref().is_none_or(|copy| copy.bytes() != *new));
         if refresh && let Some(new) = new {
             write(paths, &name, new)?;
         }
-        let (differs, expires) = (new.is_some(), copy.and_then(|copy| expiry(&name, &copy)));
+        let differs = new.is_some();
+        let expires = copy.and_then(|copy| expiry(&name, &copy));
         states.push(CopyState { name, source, differs, expires, fault: content.err() });
     }
     Ok(states)

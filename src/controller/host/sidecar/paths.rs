@@ -135,10 +135,14 @@ impl SidecarPaths {
 
     /// Returns the text of the sidecar's systemd unit. The sockets will belong to `group`.
     pub(crate) fn unit(&self, group: &str) -> String {
-        let (cluster, name) = (&self.cluster, self.unit_name());
-        let (program, settings) = (self.program(), self.file(SETTINGS));
-        let (program, settings) = (program.display(), settings.display());
-        let (bad_settings, stopping) = (Code::BadSettings.exit(), STOP_TIMEOUT.as_secs());
+        let cluster = &self.cluster;
+        let name = self.unit_name();
+        let program = self.program();
+        let settings = self.file(SETTINGS);
+        let program = program.display();
+        let settings = settings.display();
+        let bad_settings = Code::BadSettings.exit();
+        let stopping = STOP_TIMEOUT.as_secs();
         format!(
             "{MARK}, which replaces it. Put your own settings into a drop-in:
 # systemctl edit {name}

@@ -51,8 +51,8 @@ pub(super) fn has_unit(paths: &SidecarPaths, setup: &Setup) -> io::Result<bool> 
 pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     // Validate the group and the source files first, so that a mistake does not take down a working
     // sidecar.
-    let (account, contents) =
-        (account(paths, group_name(setup))?, copies::read(paths, &setup.copies));
+    let account = account(paths, group_name(setup))?;
+    let contents = copies::read(paths, &setup.copies);
     if let Some(why) = contents.values().find_map(|content| content.as_ref().err()) {
         return Err(io::Error::other(why.clone()));
     }

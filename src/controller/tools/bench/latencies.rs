@@ -120,7 +120,8 @@ mod tests {
         // Like real latencies, the samples range from microseconds to seconds.
         let draw = |_| 10_f64.powf(random.random_range(0.5..6.5)) as u64;
         let mut micros: Vec<u64> = (0..10_000).map(draw).collect();
-        let (mut odd, mut all) = (Latencies::default(), Latencies::default());
+        let mut odd = Latencies::default();
+        let mut all = Latencies::default();
         for (at, micros) in micros.iter().enumerate() {
             let half = if at % 2 == 0 { &mut all } else { &mut odd };
             half.add(Duration::from_micros(*micros));
@@ -131,7 +132,8 @@ mod tests {
         assert_eq!(all.longest(), Duration::from_micros(micros[9_999]));
         for (percent, at) in [(0.0, 0), (50.0, 4_999), (99.0, 9_899), (99.9, 9_989), (100.0, 9_999)]
         {
-            let (found, exact) = (all.percentile(percent).as_micros() as f64, micros[at] as f64);
+            let found = all.percentile(percent).as_micros() as f64;
+            let exact = micros[at] as f64;
             assert!((exact..=exact * 1.01).contains(&found), "p{percent}: {found}, not {exact}");
         }
     }

@@ -154,7 +154,8 @@ async fn send(mut client: impl Client, (kind, key): (Kind, u64), due: Instant) -
 /// Runs a load in which each client sends its next request as soon as it gets a response.
 pub async fn closed_loop<C: Client>(clients: Vec<C>, load: Load) -> Measured {
     let run = |(mut client, number): (C, u64)| async move {
-        let (mut measured, mut requests) = (Measured::default(), Requests::new(number, load));
+        let mut measured = Measured::default();
+        let mut requests = Requests::new(number, load);
         while Instant::now() < load.end() && !(load.is_stopped)() {
             let (kind, key) = requests.draw();
             let due = Instant::now();
@@ -194,7 +195,8 @@ async fn merge_results(clients: JoinSet<Measured>, load: Load) -> Measured {
     reason = "runtime timers fire up to a millisecond late, which is longer than a request"
 )]
 fn schedule_requests(clients: &[mpsc::Sender<Instant>], rate: u32, load: Load) -> u64 {
-    let (begun, mut unsent) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut unsent = 0;
     for (client, number) in clients.iter().cycle().zip(0_u64..) {
         let due = begun + Duration::from_secs_f64(number as f64 / f64::from(rate));
         let due = due.min(load.end());
@@ -224,7 +226,8 @@ async fn send_when_due<C: Client + Clone>(
     mut due: mpsc::Receiver<Instant>,
     mut requests: Requests,
 ) -> Measured {
-    let (load, mut measured) = (requests.load, Measured::default());
+    let load = requests.load;
+    let mut measured = Measured::default();
     let mut in_flight = FuturesUnordered::new();
     loop {
         tokio::select! {

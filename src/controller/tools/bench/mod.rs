@@ -139,7 +139,8 @@ pub(crate) fn run(
     on_step: StepCallback<'_>,
 ) -> Result<BenchReport, Failure> {
     let prefix = format!("{PREFIX}{:08x}/", rand::random::<u32>());
-    let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
+    let runtime = runtime()?;
+    let nodes = nodes(cluster, names)?;
     on_step(&format!("connect {} clients", options.clients))?;
     let connected = connect(&nodes, &prefix, options.clients, options.value_bytes);
     let clients = runtime.block_on(connected)?;
@@ -179,7 +180,8 @@ pub(crate) fn clean_up(
     names: &[String],
     on_step: StepCallback<'_>,
 ) -> Result<u64, Failure> {
-    let (runtime, nodes) = (runtime()?, nodes(cluster, names)?);
+    let runtime = runtime()?;
+    let nodes = nodes(cluster, names)?;
     on_step(&format!("delete all keys under {PREFIX}"))?;
     let clients = runtime.block_on(connect(&nodes, PREFIX, 1, 0))?;
     runtime.block_on(delete_keys(&clients))
@@ -208,7 +210,8 @@ async fn connect(
     clients: usize,
     value_bytes: usize,
 ) -> Result<Vec<BenchClient>, Failure> {
-    let (prefix, value) = (Arc::from(prefix), Bytes::from(vec![b'v'; value_bytes]));
+    let prefix = Arc::from(prefix);
+    let value = Bytes::from(vec![b'v'; value_bytes]);
     let client = |number: usize| {
         let mut rotated = nodes.to_vec();
         rotated.rotate_left(number % nodes.len());

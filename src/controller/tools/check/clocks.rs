@@ -51,7 +51,8 @@ fn reference_offset(offsets: &[i64]) -> i64 {
         _ => {}
     }
     all.sort_unstable();
-    let (low, high) = (all[(all.len() - 1) / 2], all[all.len() / 2]);
+    let low = all[(all.len() - 1) / 2];
+    let high = all[all.len() / 2];
     low / 2 + high / 2
 }
 
@@ -65,7 +66,8 @@ pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
         let off = micros.unsigned_abs().saturating_sub(uncertain.unsigned_abs());
         let grade = Grade::at_most(Duration::from_micros(off), CLOCK_WARN, CLOCK_FAIL);
         let direction = if micros < 0 { "behind" } else { "ahead of" };
-        let (off, uncertain) = (span(micros.unsigned_abs()), span(uncertain.unsigned_abs()));
+        let off = span(micros.unsigned_abs());
+        let uncertain = span(uncertain.unsigned_abs());
         let detail = format!("{off} {direction} {whom} (within {uncertain})");
         Row::new(grade, node, "clock", detail, remedy)
     };

@@ -25,7 +25,9 @@ pub enum DialResults {
 pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, DialResults)]) -> Vec<Row> {
     let mut rows = Vec::new();
     for node in nodes {
-        let (mut logged_in, mut recognised, mut slowest) = (Vec::new(), Vec::new(), 0);
+        let mut logged_in = Vec::new();
+        let mut recognised = Vec::new();
+        let mut slowest = 0;
         for (from, dialled) in of(node, tried) {
             match dialled.outcome {
                 Outcome::LoggedIn => {
@@ -42,12 +44,14 @@ pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, DialResults)]) -> Vec<Ro
             }
         }
         if !logged_in.is_empty() {
-            let (all, slowest) = (logged_in.join(", "), span(slowest));
+            let all = logged_in.join(", ");
+            let slowest = span(slowest);
             let detail = format!("{all} logged in at {} within {slowest}", node.address());
             rows.push(Row::pass(&node.name, "link", detail));
         }
         if !recognised.is_empty() {
-            let (all, address) = (recognised.join(", "), node.address());
+            let all = recognised.join(", ");
+            let address = node.address();
             let detail =
                 format!("{all} saw its certificate at {address} (no keys to log in with yet)");
             rows.push(Row::pass(&node.name, "link", detail));
@@ -95,7 +99,8 @@ fn grade_pair(
     dialled: &Dialled,
     tried: &[(&str, DialResults)],
 ) -> Row {
-    let (name, from) = (&node.name, &peer.name);
+    let name = &node.name;
+    let from = &peer.name;
     // Two nodes without roles never need a connection to each other.
     if node.dials_out() && node.roles().is_empty() && peer.roles().is_empty() {
         return Row::pass(
@@ -158,7 +163,8 @@ fn is_private(host: &str) -> bool {
 /// Returns the remedy for a node that can dial a peer, but cannot be dialled by that peer. `direct`
 /// is the remedy that applies if no NAT is involved.
 fn one_way_remedy(node: &NodeSpec, direct: &str) -> String {
-    let (name, setting) = (&node.name, "set paxos_dials_out: true for it");
+    let name = &node.name;
+    let setting = "set paxos_dials_out: true for it";
     if is_private(&node.host) {
         format!("if {name} is behind NAT, {setting}; if both hosts share a network, {direct}")
     } else {
@@ -171,7 +177,9 @@ fn one_way_remedy(node: &NodeSpec, direct: &str) -> String {
 /// `direct` is the usual remedy, such as opening a port. If `node` has a private address, the two
 /// nodes may be at different sites, so the result also suggests a VPN or port forwarding.
 fn unreachable_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> String {
-    let (name, host, from) = (&node.name, &node.host, &peer.name);
+    let name = &node.name;
+    let host = &node.host;
+    let from = &peer.name;
     let is_host_name = host.parse::<IpAddr>().is_err();
     if !(is_private(host) || (is_host_name && node.dials_out())) {
         return direct;
@@ -192,7 +200,8 @@ fn unreachable_remedy(node: &NodeSpec, peer: &NodeSpec, direct: String) -> Strin
 }
 
 fn grade_link(node: &NodeSpec, from: &str, dialled: &Dialled) -> Row {
-    let (name, address) = (&node.name, node.address());
+    let name = &node.name;
+    let address = node.address();
     let source = dialled.from.map_or_else(|| from.to_owned(), |from| from.to_string());
     let open = format!("open TCP {} on {name} for {source}", node.port);
     let grade = if dialled.outcome == Outcome::Answered { Grade::Warn } else { Grade::Fail };

@@ -47,7 +47,8 @@ pub const MEMORY_WARN_BYTES: u64 = 512 << 20;
 
 /// Returns the rows of a host that could not be examined.
 pub fn grade_unexamined(node: &NodeSpec, unexamined: &Unexamined) -> Vec<Row> {
-    let (name, error) = (node.name.as_str(), &unexamined.error);
+    let name = node.name.as_str();
+    let error = &unexamined.error;
     let reached = || Row::pass(name, "reach", reached(node));
     match unexamined.failed_at {
         FailedAt::Reach => vec![Row::failed(name, "reach", error)],
@@ -91,7 +92,8 @@ pub fn grade_host(node: &NodeSpec, probed: &Probed) -> Vec<Row> {
 }
 
 fn grade_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
-    let (name, path) = (node.name.as_str(), node.data_dir.display());
+    let name = node.name.as_str();
+    let path = node.data_dir.display();
     match directory {
         DirectoryState::Held => Row::pass(name, "directory", format!("{path} belongs to the node")),
         DirectoryState::Free => Row::pass(name, "directory", format!("{path} can be created")),
@@ -106,7 +108,8 @@ fn grade_directory(node: &NodeSpec, directory: &DirectoryState) -> Row {
 
 /// Returns a row if the file system is unsuitable for a node's data.
 fn grade_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
-    let (name, path) = (&mount.name, node.data_dir.display());
+    let name = &mount.name;
+    let path = node.data_dir.display();
     let (detail, remedy) = match mount.kind {
         MountKind::Disk if name.is_empty() => return None,
         MountKind::Disk if name == OVERLAY => (
@@ -165,7 +168,8 @@ fn grade_syncs(name: &str, disk: &Disk) -> Option<Row> {
         Ok(syncs) => {
             let result =
                 Grade::at_most(Duration::from_micros(syncs.p99_micros), SYNC_WARN, SYNC_FAIL);
-            let (p99, max) = (span(syncs.p99_micros), span(syncs.max_micros));
+            let p99 = span(syncs.p99_micros);
+            let max = span(syncs.max_micros);
             let detail = format!("p99 {p99}, slowest of {} syncs {max}", syncs.count);
             Some(Row::new(result, name, "sync", detail, remedy))
         }

@@ -15,7 +15,8 @@ use crate::transport::pki::certify::PublicKey;
 /// Checks that the node can listen on its port. `refused` is the error, if any, from starting a
 /// test listener on that port.
 pub fn grade_port(node: &NodeSpec, found: &HostState, refused: Option<&HostError>) -> Row {
-    let (name, listen) = (node.name.as_str(), node.listen.join(", "));
+    let name = node.name.as_str();
+    let listen = node.listen.join(", ");
     if let Some(holder) = found.held.first() {
         let blocker = Blocker::PortHeld(node.name.clone(), holder.clone());
         return Row::new(Grade::Fail, name, "port", blocker.to_string(), blocker.hint());

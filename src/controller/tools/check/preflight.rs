@@ -113,7 +113,8 @@ fn listening(
     ca_keys: &[String],
     callers: &[String],
 ) -> Result<Option<Dial>, HostError> {
-    let (node, found) = (subject.node, &subject.examined.probed.found);
+    let node = subject.node;
+    let found = &subject.examined.probed.found;
     let name = &cluster.topology.cluster;
     let test_listener = found.running.is_none();
     let ca_keys = if !test_listener {
@@ -198,7 +199,8 @@ fn build_report(
                 });
                 rows.push(match elsewhere.iter().find(|e| e.concerns(&node.name)) {
                     Some(elsewhere) => {
-                        let (detail, remedy) = (elsewhere.to_string(), elsewhere.hint());
+                        let detail = elsewhere.to_string();
+                        let remedy = elsewhere.hint();
                         Row::new(Grade::Fail, &node.name, "cluster", detail, remedy)
                     }
                     None => grade_cluster(node, &probed.found, known),

@@ -71,7 +71,8 @@ impl Row {
         detail: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Row {
-        let (node, detail) = (node.to_owned(), detail.into());
+        let node = node.to_owned();
+        let detail = detail.into();
         // A passed check needs no remedy.
         let remedy = (verdict != Grade::Pass).then(|| remedy.into());
         Row { node, check, verdict, detail, remedy }
@@ -150,7 +151,9 @@ impl Report {
             text.push_str(&format!("- {} {check}: {remedy}\n", nodes.join(", ")));
         }
         let count = |grade| self.rows.iter().filter(|row| row.verdict == grade).count();
-        let (pass, warn, fail) = (count(Grade::Pass), count(Grade::Warn), count(Grade::Fail));
+        let pass = count(Grade::Pass);
+        let warn = count(Grade::Warn);
+        let fail = count(Grade::Fail);
         text.push_str(&format!("\n{pass} pass, {warn} warn, {fail} fail\n"));
         text
     }

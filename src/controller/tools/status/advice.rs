@@ -22,7 +22,9 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
     }
     // Sort the members: `wiped` have lost their data, `unreached` cannot be contacted at all, and
     // `all_run` is true if all the others respond and their hosts can be inspected.
-    let (mut wiped, mut unreached, mut all_run) = (Vec::new(), Vec::new(), true);
+    let mut wiped = Vec::new();
+    let mut unreached = Vec::new();
+    let mut all_run = true;
     let names: Vec<String> = recorded_members(cluster).into_iter().map(|m| m.name).collect();
     for name in names.iter().cloned() {
         let responds = seen.responses.get(&name).is_some_and(Result::is_ok);

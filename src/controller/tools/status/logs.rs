@@ -310,10 +310,12 @@ impl Source {
         let limit = self.endpoint.with_start_time(QUERY_TIMEOUT);
         let stream = self.endpoint.ask(self.command().as_bytes(), limit).await;
         let stream = stream.map_err(|error| error.to_string())?;
-        let (mut input, mut output) = (stream.input, stream.output);
+        let mut input = stream.input;
+        let mut output = stream.output;
         // If the connection is already closed, the read below reports it.
         let _gone = input.end().await;
-        let (mut buffer, mut stderr) = (Vec::new(), Vec::new());
+        let mut buffer = Vec::new();
+        let mut stderr = Vec::new();
         self.skip = match self.seen.last {
             Some(_) => Skip::Until(self.seen.clone()),
             None => Skip::Nothing,
@@ -511,7 +513,8 @@ mod tests {
         let mut skip = if seen.last.is_some() { Skip::Until(seen.clone()) } else { Skip::Nothing };
         let mut shown = Vec::new();
         for (own, text) in sent {
-            let (own, body) = (own.map(Moment), Body::Line((*text).to_owned()));
+            let own = own.map(Moment);
+            let body = Body::Line((*text).to_owned());
             if !skip.skips(own, &body) {
                 seen.record(own, &body);
                 shown.push((*text).to_owned());

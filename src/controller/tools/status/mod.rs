@@ -194,7 +194,8 @@ fn credentials_error(cluster: &Cluster, failure: Failure) -> Failure {
     if !matches!(cluster.open_keys(), Ok(None)) {
         return failure.with_code(Code::BadSettings);
     }
-    let (name, directory) = (&cluster.topology.cluster, cluster.keys_dir.display());
+    let name = &cluster.topology.cluster;
+    let directory = cluster.keys_dir.display();
     let message = format!(
         "cluster {name} is running, but {directory} lacks its CAs, so its nodes cannot be queried"
     );
@@ -204,7 +205,8 @@ fn credentials_error(cluster: &Cluster, failure: Failure) -> Failure {
 
 /// Converts the observations into input for the deployment planner.
 fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
-    let (state, keys) = (cluster.state()?, cluster.open_keys()?.is_some());
+    let state = cluster.state()?;
+    let keys = cluster.open_keys()?.is_some();
     let nodes = seen.found.iter().map(|(name, found)| {
         let unknown = |why: &String| {
             let hint = ctl_hint!("{} shows what to do about its host", "plan");
@@ -212,7 +214,8 @@ fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
         };
         (name.clone(), found.as_ref().map_or_else(unknown, NodeFacts::from))
     });
-    let (nodes, elsewhere) = (nodes.collect(), seen.elsewhere.clone());
+    let nodes = nodes.collect();
+    let elsewhere = seen.elsewhere.clone();
     let version =
         seen.responses.values().flatten().filter_map(|status| status.cluster_version).max();
     let reported = Membership::reported(&seen.responses);

@@ -200,7 +200,9 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
     };
     let next = history_advice(seen).unwrap_or(next);
     let leader = if serving || seen.has_quorum() { leader(&seen.responses) } else { None };
-    let (cluster, health, exists) = (topology.cluster.clone(), health.to_owned(), seen.exists);
+    let cluster = topology.cluster.clone();
+    let health = health.to_owned();
+    let exists = seen.exists;
     Overview { cluster, leader, health, why, next, exists, nodes }
 }
 

@@ -64,7 +64,8 @@ fn describe(
     let has_lost_access = keys
         .zip(found.as_ref().ok())
         .is_some_and(|(keys, it)| sidecar.has_lost_access(keys, &it.files));
-    let (name, copies) = (sidecar.name(), found.iter().flat_map(|found| &found.copies));
+    let name = sidecar.name();
+    let copies = found.iter().flat_map(|found| &found.copies);
     let time = |seconds: u64| UNIX_EPOCH + Duration::from_secs(seconds.min(SECONDS_MAX));
     let text = |seconds| humantime::format_rfc3339_seconds(time(seconds)).to_string();
     // The TLS certificate file that expires first, with its expiry time.

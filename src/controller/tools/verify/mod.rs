@@ -262,7 +262,8 @@ impl Checks<'_> {
         names: &[&str],
         marks: &BTreeMap<String, Option<Mark>>,
     ) -> BTreeMap<String, Recording> {
-        let (mut recordings, mut names) = (BTreeMap::new(), names.to_vec());
+        let mut recordings = BTreeMap::new();
+        let mut names = names.to_vec();
         let mut lines = EVENTS_FIRST;
         loop {
             let output = self.each(&names, &format!("{RECORDER} --lines {lines}"));
@@ -420,7 +421,8 @@ impl Checks<'_> {
             elected.pass
         });
         let waited = no_leader(self.roster, &transfer);
-        let (is_new, is_conclusive) = (transfer.moved(), transfer.is_conclusive());
+        let is_new = transfer.moved();
+        let is_conclusive = transfer.is_conclusive();
         CheckedTransfer { waited, elected, is_new, is_conclusive }
     }
 
@@ -430,7 +432,9 @@ impl Checks<'_> {
         match self.statuses(&[before]).remove(before) {
             Some(Ok(status)) => {
                 let quorum = &status.quorum;
-                let (reached, all, needed) = (quorum.reachable, quorum.acceptors, quorum.phase1);
+                let reached = quorum.reachable;
+                let all = quorum.acceptors;
+                let needed = quorum.phase1;
                 (reached < needed).then(|| {
                     ctl_hint!(
                         "{before} was not asked to resign: it reaches {reached} of {all} \
@@ -484,7 +488,8 @@ impl Checks<'_> {
         let names = self.proposers();
         let mut watch = LeaderWatch { leader: self.leader(), ..LeaderWatch::default() };
         let Some(leader) = watch.leader.clone() else { return watch };
-        let (key, begun) = (self.key("watch", &leader), Instant::now());
+        let key = self.key("watch", &leader);
+        let begun = Instant::now();
         self.settle(self.pace.watch, || {
             watch.writes.push(self.request(&leader, &format!("put {key} {}", watch.writes.len())));
             for (name, status) in self.statuses(&names) {

@@ -70,7 +70,8 @@ enum Attempt {
 }
 
 async fn try_lock(endpoint: &NodeEndpoint) -> Attempt {
-    let (started, limit) = (Instant::now(), endpoint.with_start_time(QUERY_TIMEOUT));
+    let started = Instant::now();
+    let limit = endpoint.with_start_time(QUERY_TIMEOUT);
     let Ok(mut stream) = endpoint.ask(LOCK, limit).await else { return Attempt::Unavailable };
     loop {
         match timeout((2 * limit).saturating_sub(started.elapsed()), stream.output.next()).await {

@@ -162,7 +162,8 @@ impl Nodes for SshNodes {
         let (burst_sent, mut bursts) = mpsc::channel(streams.len().max(1));
         let flow = |stream: &Stream| {
             let endpoint = self.endpoint(&stream.node);
-            let (node, key) = (stream.node.clone(), stream.key.clone());
+            let node = stream.node.clone();
+            let key = stream.key.clone();
             let begin = self.timeout_for(&node, START_TIMEOUT);
             let flow = Flow {
                 begun,
@@ -173,7 +174,8 @@ impl Nodes for SshNodes {
                 open: Cell::default(),
                 has_capacity: Notify::new(),
             };
-            let (began, burst_sent) = (began.clone(), burst_sent.clone());
+            let began = began.clone();
+            let burst_sent = burst_sent.clone();
             async move {
                 let requests = match endpoint {
                     Some(endpoint) => flow.run(&endpoint, &key, began, burst_sent).await,
@@ -222,7 +224,8 @@ async fn run_on_stream(
     limit: Duration,
 ) -> NodeCommand {
     let begun = Instant::now();
-    let (node, command) = (request.node.clone(), request.command.clone());
+    let node = request.node.clone();
+    let command = request.command.clone();
     let mut result = NodeCommand { node, command, ..NodeCommand::default() };
     let line = async {
         let CommandStream { mut input, mut output } = stream?;
@@ -337,7 +340,8 @@ impl Flow {
 
     /// Keeps requests in flight until the command has finished, and then sends one final request.
     async fn send(&self, input: &mut StreamInput, key: &str, burst_sent: mpsc::Sender<()>) {
-        let (mut burst_sent, mut left) = (Some(burst_sent), BURST_REQUESTS);
+        let mut burst_sent = Some(burst_sent);
+        let mut left = BURST_REQUESTS;
         for number in 0..REQUESTS_MAX {
             let stage = self.wait_to_send(left > 0).await;
             let line = match number % 2 {
@@ -393,7 +397,9 @@ impl Flow {
     /// Reads responses until the stream closes or times out. Returns the reason why reading
     /// stopped, which the caller records as the error of each request that got no response.
     async fn read(&self, output: &mut StreamOutput, began: mpsc::Sender<()>) -> String {
-        let (mut waiting, mut errors, mut began) = (Vec::new(), Vec::new(), Some(began));
+        let mut waiting = Vec::new();
+        let mut errors = Vec::new();
+        let mut began = Some(began);
         let mut stages = self.stages.clone();
         let overdue = async {
             let _senders_end = stages.wait_for(|stage| *stage == CommandStage::Over).await;

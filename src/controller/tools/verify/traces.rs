@@ -254,8 +254,10 @@ struct RecordedMessage<'a> {
 impl RecordedMessage<'_> {
     /// Describes which side failed to record the message. Returns `None` if both recorded it.
     fn missing(&self, about: impl Fn(&ProtocolEvent) -> bool) -> Option<String> {
-        let ((from, sent), (to, received)) = (self.from, self.to);
-        let (this, what) = (self.what, self.what.word());
+        let (from, sent) = self.from;
+        let (to, received) = self.to;
+        let this = self.what;
+        let what = self.what.word();
         let seen = |events: &[ProtocolEvent], direction, peer: &str| {
             events
                 .iter()
@@ -333,7 +335,8 @@ fn phase(
     about: impl Fn(&ProtocolEvent) -> bool,
 ) -> Vec<String> {
     if leader.0 == acceptor.0 {
-        let (own, what) = (acceptor.0, response.word());
+        let own = acceptor.0;
+        let what = response.word();
         let is_own = |e: &&ProtocolEvent| is(e, Direction::Sent, response) && with(e, own);
         return if acceptor.1.iter().filter(is_own).any(about) {
             Vec::new()
@@ -397,7 +400,8 @@ pub fn acceptor_learner(roster: &Membership, probe: &Probe) -> Verdict {
     };
     let mut voters = roster.having("acceptor");
     voters.retain(|name| accepted(name));
-    let (names, needed) = (voters.join(", "), roster.phase2);
+    let names = voters.join(", ");
+    let needed = roster.phase2;
     if voters.len() >= needed {
         findings.saw(format!("slot {last} was accepted by {names}"))
     } else {
@@ -434,7 +438,8 @@ fn check_learner(findings: &mut Findings, probe: &Probe, name: &str, first: u64,
             findings.saw(format!("{name}: a local read returned the value in {}", ms(read.took)));
         }
         Some(read) if read.done() => {
-            let (found, value) = (read.stdout.trim_end(), &probe.value);
+            let found = read.stdout.trim_end();
+            let value = &probe.value;
             findings.wrong(format!("{name}: a local read returned {found} instead of {value}"));
         }
         Some(read) => findings.wrong(read.failure()),

@@ -182,7 +182,8 @@ fn check_requests(findings: &mut Findings, node: &str, requests: &[Timed], trans
     if failed.is_empty() && !requests.is_empty() {
         let overlapping: Vec<&Timed> =
             requests.iter().filter(|request| transfer.overlaps(request)).collect();
-        let (all, count) = (requests.len(), overlapping.len());
+        let all = requests.len();
+        let count = overlapping.len();
         let longest = overlapping.iter().filter_map(|request| request.waited()).max();
         let waited = longest.map_or(String::new(), |longest| {
             format!("; the longest of these waited {}", ms(longest))

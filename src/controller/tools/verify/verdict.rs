@@ -110,7 +110,9 @@ pub fn report(verdicts: &[Verdict]) -> String {
     });
     let mut text = table(["CHECK", "RESULT", "WHAT WAS SEEN"], rows);
     let count = |wanted: &str| verdicts.iter().filter(|v| outcome(v) == wanted).count();
-    let (passed, failed, skipped) = (count("pass"), count("FAIL"), count("skipped"));
+    let passed = count("pass");
+    let failed = count("FAIL");
+    let skipped = count("skipped");
     text.push_str(&format!("\n{passed} passed, {failed} failed, {skipped} skipped\n"));
     if failed > 0 {
         text += &ctl_hint!("next: \"{}\" shows what is down, ", "status");
@@ -286,7 +288,8 @@ pub(super) fn proposer_reachable(roster: &Membership, reaches: &[ProposerRespons
 
 /// Records each difference between the inventory and the membership in `status`.
 fn compare(findings: &mut Findings, wanted: &Membership, status: &StatusReport) {
-    let (node, reported) = (&status.node, Membership::from(status));
+    let node = &status.node;
+    let reported = Membership::from(status);
     let sizes =
         [("phase 1", reported.phase1, wanted.phase1), ("phase 2", reported.phase2, wanted.phase2)];
     for (phase, reported, wanted) in
@@ -302,8 +305,9 @@ fn compare(findings: &mut Findings, wanted: &Membership, status: &StatusReport) 
                 findings.wrong(format!("{node}: {name} is in the inventory, but is not a member"));
             }
             (Some(wanted), Some(reported)) if wanted.roles != reported.roles => {
-                let (name, wanted, reported) =
-                    (&reported.name, wanted.roles_text(", "), reported.roles_text(", "));
+                let name = &reported.name;
+                let wanted = wanted.roles_text(", ");
+                let reported = reported.roles_text(", ");
                 findings
                     .wrong(format!("{node}: {name} is {reported}; the inventory says {wanted}"));
             }
@@ -427,7 +431,8 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
     }
     let failed: Vec<&NodeCommand> = watch.writes.iter().filter(|write| !write.done()).collect();
     failed.iter().take(FAILED_SHOWN).for_each(|write| findings.wrong(write.failure()));
-    let (done, span) = (watch.writes.len() - failed.len(), watch.span.as_secs_f64());
+    let done = watch.writes.len() - failed.len();
+    let span = watch.span.as_secs_f64();
     match done {
         0 => findings.wrong(format!("{leader}: no write completed in {span:.1} s")),
         _ => findings.saw(format!("{leader}: {done} writes completed in {span:.1} s")),

@@ -63,7 +63,8 @@ impl<V: Value> Replica<V> {
     /// Sends the newly chosen entries, from `first` on, to the peers that use this node as their
     /// relay. A peer that misses some of them fetches those as usual.
     pub(in crate::paxos) fn relay_chosen(&self, mut first: Slot, effects: &mut Effects<V>) {
-        let (chosen, truncation_point) = (self.learner.chosen(), self.truncation_point);
+        let chosen = self.learner.chosen();
+        let truncation_point = self.truncation_point;
         while !self.lanes.reported.relayed.is_empty()
             && first <= chosen
             && let Tail::Entries(entries) = self.learner.tail(first, chosen)

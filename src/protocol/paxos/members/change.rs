@@ -318,7 +318,8 @@ impl MemberChange {
                 let member = new_member(configurations, *id, name, address)?;
                 let now = members.entry(*id).or_insert(member).address.clone();
                 if now != *address {
-                    let (name, asked) = (name.clone(), address.clone());
+                    let name = name.clone();
+                    let asked = address.clone();
                     return Err(ChangeError::Elsewhere { name, now, asked });
                 }
             }
@@ -409,7 +410,8 @@ impl MemberChange {
         }
         let now = newest.quorums();
         let size = |size: usize| u16::try_from(size).unwrap_or(u16::MAX);
-        let (before, sizes) = (size(now.acceptors()), (size(now.phase1()), size(now.phase2())));
+        let before = size(now.acceptors());
+        let sizes = (size(now.phase1()), size(now.phase2()));
         if acceptors == 0 || QuorumSystem::majority(before) == Ok(now) {
             return QuorumSystem::majority(acceptors).map_err(invalid);
         }
@@ -426,7 +428,8 @@ impl MemberChange {
 /// smallest that is valid both before and after the change. If there is no such size, majority
 /// quorums are suggested instead, because they adapt automatically to the number of acceptors.
 fn fitting(before: u16, after: u16, phase1: u16) -> (u16, u16) {
-    let (fewest, most) = (before.min(after), before.max(after));
+    let fewest = before.min(after);
+    let most = before.max(after);
     let phase1 = phase1.min(fewest);
     let phase2 = most + 1 - phase1;
     let majority = before / 2 + 1;
@@ -463,7 +466,8 @@ fn new_member(
     if members.len() >= MEMBERS_MAX && !members.contains_key(&id) {
         return Err(ChangeError::TooManyMembers);
     }
-    let (name, address) = (name.to_owned(), address.to_owned());
+    let name = name.to_owned();
+    let address = address.to_owned();
     Ok(Member { name, address, roles: Roles::default() })
 }
 
@@ -524,7 +528,8 @@ mod tests {
     }
 
     fn add(name: &str, id: u64, address: &str) -> MemberChange {
-        let (name, address) = (name.to_owned(), address.to_owned());
+        let name = name.to_owned();
+        let address = address.to_owned();
         MemberChange::Add { name, id: NodeId(id), address }
     }
 

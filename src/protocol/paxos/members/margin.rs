@@ -272,7 +272,8 @@ mod tests {
             };
             let faults = faults.into_iter().map(fault);
             let impairments = faults.filter(|(node, it)| *it != NoLinkTo(node)).collect();
-            let (phase2, leader) = (acceptors + 1 - phase1, Some(NAMES[leader]));
+            let phase2 = acceptors + 1 - phase1;
+            let leader = Some(NAMES[leader]);
             Availability { phase1, phase2, leader, members, impairments }
         })
     }

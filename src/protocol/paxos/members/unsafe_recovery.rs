@@ -233,7 +233,8 @@ mod tests {
                 acceptor: Some(VoterGeneration(*id)),
                 learner: true,
             };
-            let (name, address) = (format!("n{id}"), "127.0.0.1:1".to_owned());
+            let name = format!("n{id}");
+            let address = "127.0.0.1:1".to_owned();
             (NodeId(*id), Member { name, address, roles })
         };
         let members = ids.iter().map(member).collect();

@@ -327,7 +327,8 @@ impl<V: Value> Proposer<V> {
         let takes_commands =
             is_open && leading.may_stamp(stamps) && (!fills || planted!(ChangeFilledWithCommands));
         let mut entries: Vec<Arc<Entry<V>>> = Vec::new();
-        let (mut bytes, mut commands) = (0, 0);
+        let mut bytes = 0;
+        let mut commands = 0;
         while entries.len() < space && bytes < BATCH_BYTES_MAX {
             let slot = Slot(leading.next.0 + entries.len() as u64);
             let entry = if let Some(found) = leading.recovered.pop_front() {
@@ -362,7 +363,8 @@ impl<V: Value> Proposer<V> {
         stamps: Stamps,
         out: &mut Outbox<'_, V>,
     ) -> (Vec<Arc<Entry<V>>>, u64) {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         while let Phase::Leading(leading) = &self.phase
             && leading.transfer.is_none()
             && leading.may_stamp(stamps)

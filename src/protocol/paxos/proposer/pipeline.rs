@@ -173,7 +173,8 @@ impl<V: Value> Batch<V> {
         proposed: u64,
     ) -> Batch<V> {
         let bytes = entries.iter().map(|entry| entry.weight()).sum();
-        let (first, bytes_ahead) = (leading.next, leading.bytes_in_flight());
+        let first = leading.next;
+        let bytes_ahead = leading.bytes_in_flight();
         Batch { first, entries, proposed, bytes, bytes_ahead, capacity, pending: BTreeMap::new() }
     }
 
@@ -282,7 +283,8 @@ impl<V: Value> Proposer<V> {
         let Phase::Leading(leading) = &mut self.phase else { return };
         let ballot = leading.ballot;
         let Some(first) = leading.batches.front().map(|batch| batch.first) else { return };
-        let (governing, window) = (configurations.governing(first), configurations.window());
+        let governing = configurations.governing(first);
+        let window = configurations.window();
         let spared = leading.too_far_behind(first, governing, window, timing.election);
         for batch in &mut leading.batches {
             let due = batch.due(timing.request, backlogged, &spared);

@@ -378,9 +378,11 @@ mod tests {
 
     #[test]
     fn a_command_that_goes_alone_waits_for_the_one_before_and_is_passed() {
-        let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
+        let loopback = &mut Loopback::default();
+        let effects = &mut Effects::new(LogPosition(0));
         let out = &mut Outbox { me: NodeId(1), loopback, effects };
-        let (mut queue, mut log) = (CommandQueue::new(), String::new());
+        let mut queue = CommandQueue::new();
+        let mut log = String::new();
         for (arrivals, applied, proposed) in
             [("AaBLbC", 0, "Aab"), ("", 0, "Aab"), ("cr", 1, "AabrBc"), ("", 6, "AabrBcC")]
         {
@@ -398,9 +400,11 @@ mod tests {
     /// proposes one command, and any other character is an arriving command. At the end, the queue
     /// is drained.
     fn proposed(arrivals: &str) -> String {
-        let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
+        let loopback = &mut Loopback::default();
+        let effects = &mut Effects::new(LogPosition(0));
         let out = &mut Outbox { me: NodeId(1), loopback, effects };
-        let (mut queue, mut log) = (CommandQueue::new(), String::new());
+        let mut queue = CommandQueue::new();
+        let mut log = String::new();
         for arrival in arrivals.chars() {
             match arrival {
                 '.' => queue.tick(),
@@ -435,7 +439,8 @@ mod tests {
 
     #[test]
     fn a_passed_command_is_dropped_in_time_behind_one_with_a_later_deadline() {
-        let (loopback, effects) = (&mut Loopback::default(), &mut Effects::new(LogPosition(0)));
+        let loopback = &mut Loopback::default();
+        let effects = &mut Effects::new(LogPosition(0));
         let out = &mut Outbox { me: NodeId(1), loopback, effects };
         let mut queue = CommandQueue::new();
         "074".chars().for_each(|command| queue.push(None, command, out));

@@ -239,7 +239,8 @@ mod tests {
 
     fn memory(promised: u64, chosen: u64, votes: &[(u64, u64)]) -> Memory {
         let vote = |&(slot, number): &(u64, u64)| {
-            let (slot, entry) = (Slot(slot), Arc::new(Entry::<u64>::noop()));
+            let slot = Slot(slot);
+            let entry = Arc::new(Entry::<u64>::noop());
             (slot, Vote { slot, ballot: ballot(number), entry })
         };
         Memory::new(&Recovered {

@@ -150,7 +150,8 @@ impl<'a> Search<'a> {
     /// part. If that position is not indexed yet, indexes more changes instead. Returns the work
     /// units spent.
     fn search(&mut self, index: usize) -> usize {
-        let (history, keys) = (self.history, self.keys);
+        let history = self.history;
+        let keys = self.keys;
         let oldest = *self.oldest.get_or_insert_with(|| self.order.sync_with(history));
         let offset = (oldest + index) % BLOCK_CHANGES;
         let start = oldest + index - offset;

@@ -29,7 +29,10 @@ pub struct Lookback {
 impl Lookback {
     /// Creates a request for all retained changes to `keys`, without values.
     pub fn new(keys: KeyRange) -> Lookback {
-        let (from, last, since_millis, user) = (None, None, None, None);
+        let from = None;
+        let last = None;
+        let since_millis = None;
+        let user = None;
         Lookback { keys, from, last, since_millis, user, values: false, previous_values: false }
     }
 

@@ -151,7 +151,9 @@ impl History {
     pub fn partition(&self, is_before: impl Fn(usize, &KeyChange) -> bool) -> usize {
         let holds = |index| self.get(index).is_some_and(|change| is_before(index, change));
         // Search backwards in doubling steps, because most queries are for recent changes.
-        let (mut low, mut high, mut step) = (0, self.len(), 1);
+        let mut low = 0;
+        let mut high = self.len();
+        let mut step = 1;
         while low < high {
             let at = high.saturating_sub(step).max(low.midpoint(high));
             (low, high) = if holds(at) { (at + 1, high) } else { (low, at) };
@@ -247,7 +249,9 @@ impl History {
     /// are already freed, or if they would use more than `bytes_max`. Returns it with its size.
     pub fn copy_compacted(&self, first: u64, bytes_max: u64) -> (History, u64) {
         let change = |at: usize| &self.chunks[at / CHUNK_CHANGES][at % CHUNK_CHANGES].1;
-        let (mut first, mut bytes, mut start) = (first.max(self.intact), 0, self.compacted);
+        let mut first = first.max(self.intact);
+        let mut bytes = 0;
+        let mut start = self.compacted;
         while start > self.freed && change(start - 1).revision >= first {
             let older = change(start - 1);
             let value = older.after.as_ref().map_or(0, |row| row.len() as u64);
@@ -363,8 +367,11 @@ impl HistoryLoader {
             (self.bounds, self.last_revision) = (Some((first, second)), second);
             return (row.is_empty() && second.checked_sub(first)? <= 1).then_some(());
         }
-        let (revision, time, [flags]) = (first, ClusterTime(second), number(&mut row)?);
-        let (has_login, is_put) = (flags & HAS_LOGIN > 0, flags & !HAS_LOGIN);
+        let revision = first;
+        let time = ClusterTime(second);
+        let [flags] = number(&mut row)?;
+        let has_login = flags & HAS_LOGIN > 0;
+        let is_put = flags & !HAS_LOGIN;
         let [user, key] = [number(&mut row)?, number(&mut row)?].map(u16::from_be_bytes);
         let login = match has_login {
             true => {
@@ -383,8 +390,10 @@ impl HistoryLoader {
         self.last_revision = revision;
         if is_kept {
             // `after` is only a placeholder here, which `finish` replaces.
-            let (before, after) = (has_row.then(|| row.into()), (is_put == 1).then(Row::default));
-            let (key, user) = (key.into(), user.into());
+            let before = has_row.then(|| row.into());
+            let after = (is_put == 1).then(Row::default);
+            let key = key.into();
+            let user = user.into();
             self.changes.push(KeyChange { revision, time, key, user, login, before, after });
         }
         Some(())

@@ -62,7 +62,8 @@ impl History {
         allows: impl Fn(u64) -> bool,
     ) -> Result<Changes, Refusal> {
         let from = query.from.unwrap_or(Position::at(self.first));
-        let (last, now) = (query.last.unwrap_or(revision), context.time);
+        let last = query.last.unwrap_or(revision);
+        let now = context.time;
         if from.revision < self.first {
             return Err(Refusal::Compacted { oldest: self.first });
         } else if last > revision || from.revision > revision.saturating_add(1) {
@@ -71,7 +72,10 @@ impl History {
         let is_old =
             |change: &KeyChange| query.since_millis.is_some_and(|it| age(change, now) > it);
         let start = self.index_at(from).max(self.partition(|_, change| is_old(change)));
-        let (mut changes, mut bytes, mut work, mut next) = (Vec::new(), 0, 0, None);
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+        let mut work = 0;
+        let mut next = None;
         let key_cost = key_work(query.keys.start());
         for (index, change) in (start..).zip(self.from(start).take_while(|it| it.revision <= last))
         {

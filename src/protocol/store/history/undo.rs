@@ -114,7 +114,8 @@ impl Undo {
     /// `revision`. The request covers all keys under the longest common prefix of the plan's keys.
     /// If the plan has a single key, it covers only that key.
     fn later_changes(&self, revision: u64) -> Option<Lookback> {
-        let (first, last) = (self.steps.keys().next()?, self.steps.keys().next_back()?);
+        let first = self.steps.keys().next()?;
+        let last = self.steps.keys().next_back()?;
         let shared = first.iter().zip(last).take_while(|(one, other)| one == other).count();
         let mut read = Lookback::new(match first == last {
             true => KeyRange::Key(first.clone()),
@@ -186,7 +187,8 @@ impl Undo {
 
     /// Splits the keys to write into parts that each fit in one transaction.
     pub fn parts(&self) -> Vec<Part> {
-        let (mut parts, mut bytes) = (Vec::<Part>::new(), 0);
+        let mut parts = Vec::<Part>::new();
+        let mut bytes = 0;
         for (key, step) in self.writes() {
             // The transaction contains the key three times: in the comparison, in the write, and in
             // the read that runs if the comparison fails. Count it four times to leave a margin.
@@ -223,7 +225,8 @@ impl Part {
         };
         let write = |(key, step): &(Bytes, Step)| match &step.wanted {
             Some(wanted) => {
-                let (key, value) = (key.clone(), Some(wanted.value.clone()));
+                let key = key.clone();
+                let value = Some(wanted.value.clone());
                 Op::Put { key, value, lease: Attach::None, previous: false }
             }
             None => Op::delete(key),

@@ -128,7 +128,8 @@ impl<'a> HolderRow<'a> {
     fn decode(mut row: &'a [u8]) -> Option<HolderRow<'a>> {
         let flags = row.split_off(..1)?[0];
         let granted = ClusterTime(u64::from_be_bytes(row.split_off(..8)?.try_into().ok()?));
-        let (ends_when_empty, user) = (flags & !HAS_LOGIN == 1, take(&mut row)?);
+        let ends_when_empty = flags & !HAS_LOGIN == 1;
+        let user = take(&mut row)?;
         let login =
             if flags & HAS_LOGIN > 0 { Some(str::from_utf8(take(&mut row)?).ok()?) } else { None };
         Some(HolderRow { ends_when_empty, granted, user, login, spans: row })

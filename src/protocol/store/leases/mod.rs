@@ -104,7 +104,8 @@ impl LeaseInfo {
     #[doc(hidden)]
     pub fn fresh(id: LeaseId, ttl_seconds: u64) -> LeaseInfo {
         let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
-        let (remaining_seconds, keys) = (ttl_seconds, Vec::new());
+        let remaining_seconds = ttl_seconds;
+        let keys = Vec::new();
         LeaseInfo { id, ttl_seconds, remaining_seconds, keys, more_keys: false, holder: None }
     }
 }
@@ -205,7 +206,8 @@ fn under(engine: &impl ReadEngine, prefix: Bytes) -> impl Iterator<Item = Bytes>
     // A range iterator borrows its start key, so it cannot be returned from this function. The keys
     // are collected one page at a time instead.
     const PAGE_ROWS: usize = 256;
-    let (start, length) = (prefix.clone(), prefix.len());
+    let start = prefix.clone();
+    let length = prefix.len();
     let page = move |from: Bound<&[u8]>| -> Vec<Bytes> {
         let keys = engine.range(Space::Meta, from).map(|(key, _)| key);
         keys.take_while(|key| key.starts_with(&prefix)).take(PAGE_ROWS).collect()
@@ -241,7 +243,8 @@ pub(super) fn common_empty_ttl(engine: &impl ReadEngine) -> Option<u64> {
     // Keep the sample small, because this function runs for each rejected write, to build the error
     // message.
     const SAMPLE_SIZE: usize = 64;
-    let (mut counts, mut left) = (BTreeMap::<u64, usize>::new(), SAMPLE_SIZE);
+    let mut counts = BTreeMap::<u64, usize>::new();
+    let mut left = SAMPLE_SIZE;
     each_after(engine, None, |id, seconds| {
         if key_count(engine, id) == 0 {
             *counts.entry(seconds).or_default() += 1;
@@ -363,7 +366,8 @@ impl<E: Engine> Writer<'_, E> {
                 writer.delete(Space::Keys, key);
             }
         });
-        let (holder_key, note) = (row_key(HOLDER, id, &[]), holders::note(self, id));
+        let holder_key = row_key(HOLDER, id, &[]);
+        let note = holders::note(self, id);
         let charge = |row: &[u8]| holders::charge(row, note.as_deref().unwrap_or_default());
         if let Some(charge) = self.peek(Space::Meta, &holder_key, charge).flatten() {
             self.lease_shares.remove(charge);

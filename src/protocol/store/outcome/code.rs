@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn each_cluster_version_has_its_codes_and_reads_them_back() {
-        let (txn, grant) = (Request::txn(Txn::default()), Request::grant(9));
+        let txn = Request::txn(Txn::default());
+        let grant = Request::grant(9);
         let applied = Outcome::Txn(TxnOutcome { revision: 5, succeeded: true, wrote: false });
         for (request, outcome, codes) in [
             (&txn, applied, [(2, 22), (14, 22)]),

@@ -88,7 +88,8 @@ impl PrefixTotals {
                     .cloned()
                     .unwrap_or(Total { bytes: 0, resume_at: Some(prefix.clone()) })
             });
-            let (prefixes, totals) = (Arc::clone(prefixes), totals.collect());
+            let prefixes = Arc::clone(prefixes);
+            let totals = totals.collect();
             *self = PrefixTotals { prefixes, totals, complete: 0 };
         }
         let mut counted = 0;

@@ -337,7 +337,8 @@ mod tests {
             relation: Relation::NotEqual,
             target: Target::Revision(number),
         };
-        let (all, meter): (Vec<_>, _) = ((0..5_000).map(differs).collect(), Meter::unlimited());
+        let all: Vec<_> = (0..5_000).map(differs).collect();
+        let meter = Meter::unlimited();
         let found = results(&all.iter().collect::<Vec<_>>(), &model, &meter);
         assert_eq!(found.iter().position(|holds| !holds), Some(2));
         assert_eq!((found.iter().filter(|holds| **holds).count(), meter.work()), (4_999, 8_000));

@@ -121,7 +121,8 @@ pub(crate) async fn authenticate(
     if let Some(certificate) = certificate
         && agent.held.iter().any(|held| key_of(held) == certificate.public_key())
     {
-        let (certificate, comment) = (certificate.clone(), String::new());
+        let certificate = certificate.clone();
+        let comment = String::new();
         identities.insert(0, AgentIdentity::Certificate { certificate, comment });
     }
     // If every identity fails, report the first error.
@@ -129,7 +130,8 @@ pub(crate) async fn authenticate(
     for identity in identities {
         let (outcome, presented) = match identity {
             AgentIdentity::Certificate { certificate, .. } => {
-                let (offered, sent_at) = (certificate.clone(), SystemTime::now());
+                let offered = certificate.clone();
+                let sent_at = SystemTime::now();
                 let outcome =
                     handle.authenticate_certificate_with(USER, offered, None, &mut agent).await;
                 (outcome, super::credentials::describe(&certificate, sent_at))

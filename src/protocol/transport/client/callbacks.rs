@@ -130,7 +130,8 @@ impl Callbacks {
             }
         };
         verified.map_err(|refusal| refusal.to_string())?;
-        let (certificate, expected) = (certificate.clone(), self.expected.clone());
+        let certificate = certificate.clone();
+        let expected = self.expected.clone();
         // Recording the first certificate is enough: russh requires the same certificate at each
         // re-key.
         let _known = self.shared.host.set(DialledHost { certificate, expected, at: now });

@@ -16,7 +16,8 @@ pub(in crate::transport) async fn log_in_on(
     identity: &ClientIdentity,
     settings: &Settings,
 ) -> Result<Connection, DialError> {
-    let (stream, control) = (Stream::Dialled(stream), SocketControl::default());
+    let stream = Stream::Dialled(stream);
+    let control = SocketControl::default();
     // This guard aborts the connection if the handshake fails or is cancelled.
     let unfinished = control.abort_on_drop();
     let secured = handshake(Dialler::Peer, stream, endpoint, identity.into(), settings, &control);

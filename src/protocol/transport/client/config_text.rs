@@ -165,7 +165,8 @@ pub fn arguments(rest: &str) -> Result<Vec<String>, Unbalanced> {
         if chars.peek().is_none_or(|c| *c == '#') {
             return Ok(arguments);
         }
-        let (mut argument, mut quote) = (String::new(), None);
+        let mut argument = String::new();
+        let mut quote = None;
         while let Some(c) = chars.next() {
             match c {
                 '\\' => {
@@ -217,7 +218,8 @@ pub fn expand_variables(
     text: &str,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<String, String> {
-    let (mut expanded, mut rest) = (String::new(), text);
+    let mut expanded = String::new();
+    let mut rest = text;
     while let Some((before, after)) = rest.split_once("${") {
         let (name, after) = after.split_once('}').ok_or_else(|| after.to_owned())?;
         expanded.push_str(before);

@@ -71,7 +71,8 @@ pub(super) async fn open_stream(
     let address = (endpoint.host.as_str(), endpoint.port);
     let proxy = ProxyProcess::log_in(args, address, version, terminal, stderr);
     let proxy = proxy.await.map_err(|source| {
-        let (target, program) = (target.to_string(), args.join(" "));
+        let target = target.to_string();
+        let program = args.join(" ");
         DialError::Program { target, program, source }
     })?;
     Ok(Stream::Proxy(Box::new(proxy)))
@@ -110,7 +111,8 @@ async fn connect(
 /// `paxos-0.paxos` yields `paxos-0`, and `paxos-0.paxos.shop` yields `paxos-0.shop.svc`.
 fn service_of_pod(host: &str) -> Option<String> {
     let mut labels = host.splitn(3, '.');
-    let (pod, set) = (labels.next()?, labels.next()?);
+    let pod = labels.next()?;
+    let set = labels.next()?;
     pod.strip_prefix(set)?.strip_prefix('-')?.parse::<u32>().ok()?;
     Some(match labels.next() {
         None => pod.to_owned(),

@@ -119,13 +119,15 @@ pub fn load_identity(
         return Ok(ClientIdentity::Agent { socket, key: None, certificate });
     };
     if let (Some(socket), Ok(key)) = (agent, load_public_key(path)) {
-        let (socket, key) = (socket.to_owned(), Some(key));
+        let socket = socket.to_owned();
+        let key = Some(key);
         return Ok(ClientIdentity::Agent { socket, key, certificate });
     }
     let loaded = load_private_key(path);
     match (loaded, agent) {
         (Ok(key), Some(socket)) if is_on_token(&key.algorithm()) => {
-            let (socket, key) = (socket.to_owned(), Some(key.public_key().clone()));
+            let socket = socket.to_owned();
+            let key = Some(key.public_key().clone());
             Ok(ClientIdentity::Agent { socket, key, certificate })
         }
         (Ok(key), _)
@@ -216,7 +218,8 @@ pub fn with_suffix(private: &Path, suffix: &str) -> PathBuf {
 /// # Errors
 /// Returns a [`CredentialsError`] if a file is unusable or no CA matches the host.
 pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, CredentialsError> {
-    let (mut believed, mut revoked) = (Vec::new(), Vec::new());
+    let mut believed = Vec::new();
+    let mut revoked = Vec::new();
     for file in files {
         if files.len() == 1 || file.exists() {
             read_known_hosts(file, host, &mut believed, &mut revoked)?;
@@ -224,7 +227,8 @@ pub fn load_host_check(files: &[PathBuf], host: &str) -> Result<HostCheck, Crede
     }
     believed.retain(|key| !revoked.iter().any(|other| other.key_data() == key.key_data()));
     if believed.is_empty() {
-        let (path, host) = (files.first().cloned().unwrap_or_default(), host.to_owned());
+        let path = files.first().cloned().unwrap_or_default();
+        let host = host.to_owned();
         return Err(CredentialsError::NoCa { path, host });
     }
     Ok(HostCheck::Authorities { believed, revoked })
@@ -244,8 +248,9 @@ pub(super) fn describe(certificate: &Certificate, sent_at: SystemTime) -> String
         let time = UNIX_EPOCH + Duration::from_secs(seconds.min(253_402_300_799));
         humantime::format_rfc3339_seconds(time)
     };
-    let (name, from, until) =
-        (certificate.key_id(), certificate.valid_after(), certificate.valid_before());
+    let name = certificate.key_id();
+    let from = certificate.valid_after();
+    let until = certificate.valid_before();
     let fault = if until <= now {
         format!(", which expired at {} and must be renewed", date(until))
     } else if sent_at < from {

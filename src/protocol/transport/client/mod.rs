@@ -293,7 +293,8 @@ async fn handshake(
     };
     let shared = Arc::new(Shared::default());
     let expected = endpoint.host_principal.clone();
-    let (check, revoked) = (endpoint.check.clone(), revoked.cloned().unwrap_or_default());
+    let check = endpoint.check.clone();
+    let revoked = revoked.cloned().unwrap_or_default();
     let callbacks = Callbacks { shared: shared.clone(), expected, check, revoked };
     let socket = Socket::new(stream, behind, control.clone());
     let connected = russh::client::connect_stream(Arc::new(config), socket, callbacks).await;
@@ -378,7 +379,8 @@ async fn authenticate(
     };
     let (outcome, presented) = match identity {
         ClientIdentity::Certificate { key, certificate } => {
-            let (offered, sent_at) = ((**certificate).clone(), std::time::SystemTime::now());
+            let offered = (**certificate).clone();
+            let sent_at = std::time::SystemTime::now();
             let key = PrivateKeyWithHashAlg::new(key.clone(), None);
             let outcome = handle.authenticate_openssh_cert(USER, key, offered).await;
             (outcome.map_err(broken)?, credentials::describe(certificate, sent_at))
@@ -389,7 +391,8 @@ async fn authenticate(
             (handle.authenticate_publickey_direct(USER, key).await.map_err(broken)?, presented)
         }
         ClientIdentity::Agent { socket, key, certificate } => {
-            let (key, certificate) = (key.as_ref(), certificate.as_deref());
+            let key = key.as_ref();
+            let certificate = certificate.as_deref();
             return agent::authenticate(handle, socket, key, certificate, true, target).await;
         }
     };

@@ -175,7 +175,8 @@ impl Revocations {
 
 impl RevokedCertificates {
     fn parse(mut section: Fields<'_>) -> Option<RevokedCertificates> {
-        let (ca, _reserved) = (section.string()?.to_vec(), section.string()?);
+        let ca = section.string()?.to_vec();
+        let _reserved = section.string()?;
         let mut all = RevokedCertificates { ca, ..RevokedCertificates::default() };
         while let Some([kind]) = section.array::<1>() {
             let mut part = Fields(section.string()?);
@@ -240,7 +241,8 @@ impl<'a> Fields<'a> {
     /// Skips an extension, because this parser supports no extensions. Returns `None` if the
     /// extension is marked as critical, which forbids skipping it.
     fn skip_extension(mut self) -> Option<()> {
-        let (_name, [is_critical]) = (self.string()?, self.array::<1>()?);
+        let _name = self.string()?;
+        let [is_critical] = self.array::<1>()?;
         (is_critical == 0).then_some(())
     }
 }

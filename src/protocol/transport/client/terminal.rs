@@ -69,7 +69,8 @@ impl TerminalLogin {
     /// Returns `None` if this process has no controlling terminal, so that no login can prompt.
     pub fn new() -> Option<TerminalLogin> {
         let terminal = File::open("/dev/tty").ok()?;
-        let (is_owner, needs_terminal) = (false, false);
+        let is_owner = false;
+        let needs_terminal = false;
         Some(TerminalLogin { terminal, is_owner, needs_terminal, process: None, watchdog: None })
     }
 

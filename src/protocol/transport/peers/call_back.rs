@@ -47,7 +47,8 @@ pub(super) async fn race<T, A, B>(
     first: impl Future<Output = Result<T, A>>,
     second: impl Future<Output = Result<T, B>>,
 ) -> Result<T, (A, B)> {
-    let (mut first, mut second) = (pin!(first), pin!(second));
+    let mut first = pin!(first);
+    let mut second = pin!(second);
     let delayed = async {
         tokio::time::sleep(OTHER_ROUTE_AFTER).await;
         second.as_mut().await
@@ -76,7 +77,8 @@ pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<
     until_offer(call_backs, peer, true).await;
     let open = call_backs.open_ticket(peer);
     let mut open = open.ok_or_else(|| io::Error::other("too many call-backs are pending"))?;
-    let (mut offers, mut used) = (call_backs.offers.subscribe(), None::<Replies>);
+    let mut offers = call_backs.offers.subscribe();
+    let mut used = None::<Replies>;
     loop {
         // Send the ticket again whenever the peer opens a new link. The previous link may have been
         // broken already when the ticket was sent over it.

@@ -169,7 +169,8 @@ impl LinkContext {
         identity: &ClientIdentity,
         settings: &Settings,
     ) -> Result<Connection, LinkFailure> {
-        let (call_backs, has_failed) = (&*self.call_backs, CancellationToken::new());
+        let call_backs = &*self.call_backs;
+        let has_failed = CancellationToken::new();
         let direct =
             async { dial(endpoint, identity, settings).await.inspect_err(|_| has_failed.cancel()) };
         let login = async {
@@ -331,9 +332,11 @@ mod tests {
 
     #[test]
     fn only_a_refusal_at_the_address_of_the_link_shows_death() {
-        let (of_link, other) = ("10.0.0.1:7022".parse().unwrap(), "10.0.0.2:7022".parse().unwrap());
+        let of_link = "10.0.0.1:7022".parse().unwrap();
+        let other = "10.0.0.2:7022".parse().unwrap();
         let shows_death = |address, kind: std::io::ErrorKind| {
-            let (target, attempts) = (String::new(), vec![(address, kind.into())]);
+            let target = String::new();
+            let attempts = vec![(address, kind.into())];
             LinkFailure::of_dial(&DialError::Connect { target, attempts })
                 .shows_death(Some(of_link))
         };

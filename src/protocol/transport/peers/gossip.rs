@@ -280,7 +280,8 @@ impl GossipLink {
             }
             self.context.counters.frames_received.increment();
             if let Some(replies) = self.replies.upgrade() {
-                let (from, body) = (self.to.id, frame.body);
+                let from = self.to.id;
+                let body = frame.body;
                 self.context.events.gossip(GossipArrival { from, body, replies });
             }
         }

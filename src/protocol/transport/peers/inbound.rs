@@ -73,7 +73,9 @@ impl Link {
         lane: Option<Lane>,
         write: Option<ChannelWriteHalf<Msg>>,
     ) -> Link {
-        let (decoder, gossip, offers) = (FrameDecoder::new(), None, None);
+        let decoder = FrameDecoder::new();
+        let gossip = None;
+        let offers = None;
         Link {
             from,
             source,
@@ -221,7 +223,8 @@ pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Re
         return Err(format!("it claims to be {claimed}, but its certificate is for {certified}"));
     }
     if !ours.cluster.is_empty() && !theirs.cluster.is_empty() && ours.cluster != theirs.cluster {
-        let (here, there) = (&ours.cluster, loggable(&theirs.cluster));
+        let here = &ours.cluster;
+        let there = loggable(&theirs.cluster);
         return Err(format!("it belongs to the cluster {there}, not to {here}"));
     }
     ours.common_protocol(theirs).ok_or_else(|| {

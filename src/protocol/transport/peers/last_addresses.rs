@@ -69,8 +69,8 @@ impl LastAddresses {
             addresses.sort_unstable();
             (!addresses.is_empty()).then_some((host, addresses))
         };
-        let (entry, mut state) =
-            (at.iter().filter_map(resolved).collect::<BTreeMap<_, _>>(), self.state());
+        let entry = at.iter().filter_map(resolved).collect::<BTreeMap<_, _>>();
+        let mut state = self.state();
         if entry.is_empty() || state.known.get(&node) == Some(&entry) {
             return;
         }
@@ -119,7 +119,8 @@ fn text(known: &Known) -> String {
 fn parse(text: &str) -> Known {
     let entry = |line: &str| {
         let mut fields = line.split_whitespace();
-        let (id, host) = (NodeId(fields.next()?.parse().ok()?), fields.next()?.to_owned());
+        let id = NodeId(fields.next()?.parse().ok()?);
+        let host = fields.next()?.to_owned();
         Some((id, host, fields.map(|field| field.parse().ok()).collect::<Option<_>>()?))
     };
     let mut known = Known::new();

@@ -204,7 +204,9 @@ impl LinkTask {
                 Err(failure) => {
                     self.context.counters.dials_failed.increment();
                     self.record_unlinked(failure.fault);
-                    let (peer, lane, name) = (self.peer, self.lane, self.name());
+                    let peer = self.peer;
+                    let lane = self.lane;
+                    let name = self.name();
                     if failure.text == last_text {
                         let error = &failure.text;
                         debug!(peer = %name, ?lane, error, "still no link to the peer");
@@ -232,7 +234,8 @@ impl LinkTask {
     async fn use_link(&mut self, mut link: OpenLink) -> Duration {
         let mut unsteady = 0;
         loop {
-            let (since, address) = (tokio::time::Instant::now(), link.connection.address);
+            let since = tokio::time::Instant::now();
+            let address = link.connection.address;
             let setup = self.setup(&link);
             let why = self.pump(link).await;
             let held = since.elapsed();
@@ -262,7 +265,8 @@ impl LinkTask {
 
     /// Sends queued messages until the link breaks. Returns why it broke.
     async fn pump(&mut self, link: OpenLink) -> String {
-        let (peer, lane) = (self.peer, self.lane);
+        let peer = self.peer;
+        let lane = self.lane;
         let call_back = link.is_call_back();
         self.record_linked(!call_back);
         let settings = self.context.settings.load_full();
@@ -284,7 +288,8 @@ impl LinkTask {
         let is_elsewhere = self.last.as_ref().is_none_or(|(own, used)| own != used);
         let replacement = find_replacement(&self.context, &configured, lane, incarnation);
         let call_at = connection.address.filter(|_| is_consensus);
-        let (beat, limit) = (&self.beat, settings.send_timeout);
+        let beat = &self.beat;
+        let limit = settings.send_timeout;
         let writer = Writer::new(lane, &connection, &channel, &self.outbox);
         let listening = self.caller.listen(&channel, &exchange, call_at, settings.dial_timeout);
         let offering = keep_offering(&self.context, &self.outbox, !call_back);
@@ -323,7 +328,8 @@ impl LinkTask {
         held: Duration,
         address: Option<SocketAddr>,
     ) -> Option<OpenLink> {
-        let (peer, lane) = (self.peer, self.lane);
+        let peer = self.peer;
+        let lane = self.lane;
         info!(peer = %self.name(), ?lane, ?held, error = why, "link down");
         let down = LinkDown { refused: false, error: why };
         self.context.events.link_down(peer, lane, down);
@@ -333,7 +339,8 @@ impl LinkTask {
                 Ok(link) => return Some(link),
                 Err(failure) if failure.shows_death(address) => {
                     let down = LinkDown { refused: true, error: failure.text };
-                    let (peer_name, error) = (self.name(), &down.error);
+                    let peer_name = self.name();
+                    let error = &down.error;
                     info!(peer = %peer_name, ?lane, error, "the peer is no longer listening");
                     self.context.events.link_down(peer, lane, down);
                     return None;
@@ -374,7 +381,8 @@ impl LinkTask {
         if let Some(link) = self.replacement.take() {
             return Ok(link);
         }
-        let (context, lane) = (Arc::clone(&self.context), self.lane);
+        let context = Arc::clone(&self.context);
+        let lane = self.lane;
         let peer = self.address.borrow().clone();
         let known = Box::pin(async {
             match dial {
@@ -480,8 +488,8 @@ impl LinkTask {
 async fn keep_offering(context: &LinkContext, outbox: &Outbox, calls_back: bool) -> String {
     let mut dials_out = context.call_backs.dials_out.subscribe();
     let _context_lives = dials_out.wait_for(|is_on| *is_on).await.is_ok();
-    let (mut offers, mut linked) =
-        (context.call_backs.offers.subscribe(), context.routes.linked.subscribe());
+    let mut offers = context.call_backs.offers.subscribe();
+    let mut linked = context.routes.linked.subscribe();
     let mut sent = None;
     while *dials_out.borrow_and_update() {
         let offer = Offer { calls_back, dialled: context.dialled() };

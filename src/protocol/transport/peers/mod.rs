@@ -107,7 +107,9 @@ impl Peers {
     pub fn start(options: PeersOptions, events: Arc<dyn PeerEvents>) -> Peers {
         let PeersOptions { local, settings, trust, keys, counters, watchdog } = options;
         let settings = Arc::new(ArcSwap::from_pointee(settings));
-        let (routes, call_backs, processes) = (Routes::default(), Arc::default(), Arc::default());
+        let routes = Routes::default();
+        let call_backs = Arc::default();
+        let processes = Arc::default();
         let context = LinkContext {
             local,
             settings,
@@ -332,7 +334,8 @@ impl Peers {
 
     fn add(&self, peer: PeerAddress) -> Member {
         let context = &self.context;
-        let (id, name) = (peer.id, peer.name.clone());
+        let id = peer.id;
+        let name = peer.name.clone();
         let (address, address_of_links) = watch::channel(peer);
         let stop = CancellationToken::new();
         let nudges = Lane::ALL.map(|_| Arc::new(Notify::new()));

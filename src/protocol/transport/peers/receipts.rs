@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn a_queue_makes_receipts_overdue_and_distance_does_not() {
         for round_trip in [0, 1, 40, 400].map(Duration::from_millis) {
-            let (mut receipts, start) = (Receipts::default(), Instant::now());
+            let mut receipts = Receipts::default();
+            let start = Instant::now();
             receipts.requested(start);
             receipts.received(start + round_trip);
             assert!(!receipts.is_waiting());

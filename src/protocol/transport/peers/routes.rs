@@ -239,7 +239,8 @@ pub(crate) fn reach(context: &Arc<LinkContext>, runtime: &Handle, peer: &PeerAdd
         // The trial is still running, or has to wait because of `TRIALS_MAX`.
         Some(None) | None => return Reach::Trying,
     };
-    let (context, peer) = (Arc::clone(context), peer.clone());
+    let context = Arc::clone(context);
+    let peer = peer.clone();
     runtime.spawn(async move {
         let settings = context.settings.load_full();
         let login = context.log_in(&peer, DialMode::Direct, &settings);

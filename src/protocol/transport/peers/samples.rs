@@ -56,8 +56,8 @@ impl SampleLinks {
         let mut waiting = Vec::new();
         for peer in peers {
             let (requests, responses) = self.links.entry(peer.id).or_insert_with(|| {
-                let ((requests, incoming), (responder, responses)) =
-                    (mpsc::channel(1), watch::channel(None));
+                let (requests, incoming) = mpsc::channel(1);
+                let (responder, responses) = watch::channel(None);
                 self.runtime.spawn(serve(Arc::clone(&self.context), incoming, responder));
                 (requests, responses)
             });
@@ -65,7 +65,8 @@ impl SampleLinks {
             let _already_queued = requests.try_send(peer.clone());
             waiting.push((peer.name.clone(), responses.clone()));
         }
-        let (deadline, mut found) = (tokio::time::Instant::now() + limit, Vec::new());
+        let deadline = tokio::time::Instant::now() + limit;
+        let mut found = Vec::new();
         for (name, mut responses) in waiting {
             let _late = tokio::time::timeout_at(deadline, responses.changed()).await;
             let fresh =
@@ -82,7 +83,8 @@ async fn serve(
     mut incoming: mpsc::Receiver<PeerAddress>,
     responder: watch::Sender<LatestSample>,
 ) {
-    let (mut connection, mut refused_at) = (None, None::<Instant>);
+    let mut connection = None;
+    let mut refused_at = None::<Instant>;
     while let Ok(Some(peer)) = tokio::time::timeout(IDLE_MAX, incoming.recv()).await {
         let mut sample = None;
         if refused_at.is_none_or(|at| at.elapsed() >= AFTER_REFUSAL) {

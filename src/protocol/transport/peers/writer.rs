@@ -99,7 +99,8 @@ impl<'a> Writer<'a> {
         channel: &'a RawChannel,
         outbox: &'a Outbox,
     ) -> Writer<'a> {
-        let (awaited, next_probe) = (FuturesUnordered::new(), Instant::now());
+        let awaited = FuturesUnordered::new();
+        let next_probe = Instant::now();
         Writer {
             lane,
             connection,

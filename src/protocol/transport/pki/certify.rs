@@ -69,8 +69,8 @@ impl PersonGrant {
     /// Extracts the contents of a person's certificate. Returns `None` if the certificate is not
     /// for `cluster`. Nothing is verified, so the caller must check the CA that signed it.
     pub fn of(certificate: &Certificate, cluster: &str) -> Option<PersonGrant> {
-        let (person, permission) =
-            (identity::person_principal("", cluster), identity::right_principal("", cluster));
+        let person = identity::person_principal("", cluster);
+        let permission = identity::right_principal("", cluster);
         let starting = |prefix| {
             let all = certificate.valid_principals().iter();
             all.filter_map(move |principal| principal.strip_prefix(prefix))

@@ -68,7 +68,8 @@ pub fn check_signature<'a>(
     let signer = certificate.signature_key();
     let print = signer.fingerprint(HashAlg::Sha256);
     if !ca_keys.into_iter().any(|ca| ca.key_data() == signer) {
-        let (ca, cluster) = (print.to_string(), cluster.to_owned());
+        let ca = print.to_string();
+        let cluster = cluster.to_owned();
         return Err(Refusal::UnknownCa { key_id, ca, role, cluster });
     }
     // `validate_at` checks both the signature and the dates, but the dates are left to
@@ -122,7 +123,8 @@ pub(super) fn check_options(
             // A malformed list allows no address.
             let allowed = value.parse::<AddressList>().is_ok_and(|list| list.contains(source));
             if !allowed {
-                let (allowed, source_ip) = (value.clone(), source);
+                let allowed = value.clone();
+                let source_ip = source;
                 return Err(Refusal::WrongSource { key_id: key_id(), allowed, source_ip });
             }
         }

@@ -331,7 +331,8 @@ impl Trust {
         } else {
             let key_id = certificate.key_id().to_owned();
             let ca = signer.fingerprint(HashAlg::Sha256).to_string();
-            let (role, cluster) = ("peer or operator", self.cluster().to_owned());
+            let role = "peer or operator";
+            let cluster = self.cluster().to_owned();
             Err(Refusal::UnknownCa { key_id, ca, role, cluster })
         }
     }
@@ -420,7 +421,8 @@ impl Trust {
         check_algorithms(certificate, PERSON_ALGORITHMS)?;
         check_options(certificate, source, &[SOURCE_ADDRESS, FORCE_COMMAND])?;
         check_dates(certificate, now)?;
-        let (found, key_id) = (certificate.valid_principals(), certificate.key_id());
+        let found = certificate.valid_principals();
+        let key_id = certificate.key_id();
         let is_named = |listed: &&CaPrincipal| {
             found.contains(&listed.principal) && !logins::is_own_principal(&listed.principal)
         };
@@ -562,7 +564,9 @@ impl ListedKey {
         }
         let mut words = line.splitn(3, ' ');
         let mut word = || words.next().unwrap_or_default();
-        let (name, rights, key) = (word(), word(), word());
+        let name = word();
+        let rights = word();
+        let key = word();
         if !is_person_name(name) {
             return Err(format!("invalid name {name:?}; use letters, digits and . _ @ + -"));
         }

@@ -234,7 +234,8 @@ impl Keyring {
             Ok(()) => {
                 self.reloads.fetch_add(1, Ordering::Relaxed);
                 let trust = self.trust.load();
-                let (epoch, revocations) = (trust.epoch(), trust.trust_bundle().revocations.len());
+                let epoch = trust.epoch();
+                let revocations = trust.trust_bundle().revocations.len();
                 info!(epoch, revocations, "keys were reloaded");
                 self.problem.store(None);
             }
@@ -319,7 +320,8 @@ impl Keyring {
 
     /// Summarizes who may log in. The caller adds the connected sidecars.
     pub fn access_report(&self) -> AccessReport {
-        let (trust, unmerged) = (self.trust.load(), self.seen.unmerged.load_full());
+        let trust = self.trust.load();
+        let unmerged = self.seen.unmerged.load_full();
         // Report a refused bundle only while the active bundle lacks one of its revocations.
         let unmerged =
             unmerged.filter(|it| trust.trust_bundle().lacks_revocation_of(&it.bundle).is_some());
@@ -334,7 +336,8 @@ impl Keyring {
 
     /// Returns a summary of the active bundle, the certificates, and any problem with the files.
     pub fn standing(&self, now: SystemTime) -> Standing {
-        let (trust, keys) = (self.trust.load(), self.keys.load());
+        let trust = self.trust.load();
+        let keys = self.keys.load();
         Standing {
             epoch: trust.epoch(),
             revocations: trust.trust_bundle().revocations.len() as u64,
@@ -353,7 +356,8 @@ impl Keyring {
 
     /// Registers the keyring's metrics.
     pub fn show_in(self: &Arc<Keyring>, metrics: &Metrics) {
-        let (totals, levels) = (Arc::clone(self), Arc::clone(self));
+        let totals = Arc::clone(self);
+        let levels = Arc::clone(self);
         metrics.add_totals("trust", move || totals.totals());
         metrics.add_levels("trust", move || levels.levels(SystemTime::now()));
         metrics.register(

@@ -56,7 +56,8 @@ fn dates(keys: &NodeKeys, now: SystemTime) -> [(&'static str, Result<(), Refusal
 
 fn save_copies(directory: &Path, keys: &NodeKeys) {
     for (name, certificate) in COPIES.iter().zip([&keys.host_certificate, &keys.peer_certificate]) {
-        let (path, line) = (directory.join(name), certificate_line(certificate));
+        let path = directory.join(name);
+        let line = certificate_line(certificate);
         let is_kept = std::fs::read_to_string(&path).is_ok_and(|kept| kept == line);
         // A failure is tolerated, because the directory may be a read-only Kubernetes Secret.
         if !is_kept && let Err(error) = write_file(&path, line.as_bytes(), 0o644) {
@@ -71,6 +72,7 @@ fn kept(directory: &Path) -> Result<NodeKeys, TrustError> {
         let certificate = certificate_in(directory, name)?;
         Ok((Arc::new(private_for(directory, &certificate, name)?), certificate))
     });
-    let ((host_key, host_certificate), (peer_key, peer_certificate)) = (host?, peer?);
+    let (host_key, host_certificate) = host?;
+    let (peer_key, peer_certificate) = peer?;
     Ok(NodeKeys { host_key, host_certificate, peer_key, peer_certificate })
 }

@@ -121,7 +121,8 @@ impl CaPrincipal {
                 return Err(format!("invalid line {line:?}"));
             };
             let key = PublicKey::from_openssh(key).map_err(|error| format!("{ca}: {error}"))?;
-            let (ca, principal) = (ca.to_owned(), principal.to_owned());
+            let ca = ca.to_owned();
+            let principal = principal.to_owned();
             Ok(CaPrincipal { ca, principal, rights: parse_permissions(rights)?, key })
         };
         lines(text).map(parse).collect()

@@ -414,7 +414,8 @@ mod tests {
     fn a_written_file_belongs_to_the_owner_and_replaces_a_link() {
         let folder = tempfile::tempdir().unwrap();
         let account = account(folder.path());
-        let (secret, inside) = (folder.path().join("secret"), folder.path().join("in"));
+        let secret = folder.path().join("secret");
+        let inside = folder.path().join("in");
         std_fs::write(&secret, "s").unwrap();
         std_fs::create_dir(&inside).unwrap();
         let directory = Confined::open(&inside).unwrap();
@@ -441,7 +442,8 @@ mod tests {
     fn only_plain_files_with_single_names_are_opened() {
         let folder = tempfile::tempdir().unwrap();
         let directory = Confined::open(folder.path()).unwrap();
-        let (own, fifo) = (Mode::RUSR | Mode::WUSR, FileType::Fifo);
+        let own = Mode::RUSR | Mode::WUSR;
+        let fifo = FileType::Fifo;
         fs::mknodat(&directory.directory, "pipe", fifo, own, 0).unwrap();
         symlink("/etc/passwd", folder.path().join("link")).unwrap();
         std_fs::create_dir(folder.path().join("folder")).unwrap();

@@ -204,8 +204,8 @@ impl Rights {
         let mut grants: Vec<Grant> = pairs.filter_map(|(one, it)| one.common_with(it)).collect();
         grants.sort();
         grants.dedup();
-        let (compacts, backs_up) =
-            (self.compacts && other.compacts, self.backs_up && other.backs_up);
+        let compacts = self.compacts && other.compacts;
+        let backs_up = self.backs_up && other.backs_up;
         Rights { admin: false, compacts, backs_up, grants }
     }
 

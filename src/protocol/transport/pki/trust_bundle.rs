@@ -283,7 +283,8 @@ impl Bundle {
     /// Fails if `other` belongs to another cluster, is older, or has the same epoch but different
     /// contents.
     pub fn may_become(&self, other: &Bundle) -> Result<(), Replay> {
-        let (epoch, active) = (other.epoch, self.epoch);
+        let epoch = other.epoch;
+        let active = self.epoch;
         if other.cluster_id != self.cluster_id {
             return Err(Replay::OtherCluster { epoch });
         }

@@ -224,7 +224,8 @@ impl SshHandler {
                 Ok(()) => Ok(()),
                 Err(reason) => {
                     self.context.counters.peer_protocol_errors.increment();
-                    let (from, link) = (link.from, link.subsystem());
+                    let from = link.from;
+                    let link = link.subsystem();
                     warn!(%from, link, source = %self.source, %reason, "closed a peer's link");
                     session.disconnect(Disconnect::ProtocolError, &reason, "")
                 }
@@ -268,7 +269,8 @@ impl Handler for SshHandler {
         user: &str,
         key: VerifiedPublicKey<'_>,
     ) -> Result<Auth, russh::Error> {
-        let (trust, now) = (self.context.trust.load(), SystemTime::now());
+        let trust = self.context.trust.load();
+        let now = SystemTime::now();
         let proof = Credential::Key(key.public_key.clone());
         let decision = proof.verify(&trust, self.source.ip(), now);
         if let Ok(Principal::Node { id }) = decision {
@@ -283,7 +285,8 @@ impl Handler for SshHandler {
         user: &str,
         certificate: &Certificate,
     ) -> Result<Auth, russh::Error> {
-        let (trust, now) = (self.context.trust.load(), SystemTime::now());
+        let trust = self.context.trust.load();
+        let now = SystemTime::now();
         let proof = Credential::Certificate(Box::new(certificate.clone()));
         let decision = proof.verify(&trust, self.source.ip(), now);
         if decision.is_ok() {
@@ -335,7 +338,9 @@ impl Handler for SshHandler {
         let id = channel.id();
         // Drop the read half, so that russh neither queues data nor waits for a reader.
         let (_unused, write) = channel.split();
-        let (write, purpose, variables) = (Some(write), Purpose::Idle, Default::default());
+        let write = Some(write);
+        let purpose = Purpose::Idle;
+        let variables = Default::default();
         let channel = ServerChannel { write, terminal: None, variables, granted: None, purpose };
         self.channels.insert(id, channel);
         reply.accept().await;

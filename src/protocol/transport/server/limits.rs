@@ -187,9 +187,11 @@ impl ConnectionPermit {
         user: Option<&str>,
         control: &SocketControl,
     ) -> Result<(), String> {
-        let (most, mut state) = (self.admission.connections_max(), self.admission.lock());
+        let most = self.admission.connections_max();
+        let mut state = self.admission.lock();
         state.forget(self.number);
-        let (users, tenant) = (&self.admission.users, Tenant::named(user.unwrap_or_default()));
+        let users = &self.admission.users;
+        let tenant = Tenant::named(user.unwrap_or_default());
         // A spare connection needs an eviction if the authenticated ones now exceed the limit.
         let is_over = self.is_spare && state.connections - state.pending.len() > most;
         if is_over && !users.evict_for(&tenant) {

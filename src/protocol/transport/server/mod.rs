@@ -268,7 +268,8 @@ impl Server {
             call_backs,
             processes,
         };
-        let (rejector, threads) = (Rejector::default(), OnceLock::new());
+        let rejector = Rejector::default();
+        let threads = OnceLock::new();
         let shared = Shared { context: Arc::new(context), keys, admission, rejector, threads };
         Ok(Server { listeners, shared: Arc::new(shared), watchdog })
     }
@@ -391,7 +392,8 @@ fn admit(
                     "too many unauthenticated connections: closed the oldest"
                 );
             }
-            let (shared, stop) = (shared.clone(), stop.clone());
+            let shared = shared.clone();
+            let stop = stop.clone();
             match shared.threads.get().cloned() {
                 None => connections.spawn(serve_accepted(stream, source, permit, shared, stop)),
                 Some(threads) => connections.spawn(serve_on(threads, stream, move |stream| {
@@ -431,7 +433,8 @@ fn prepare(stream: &TcpStream, settings: &Settings) -> io::Result<()> {
 /// Serves the call-backs that this node opens to peers that cannot dial it.
 async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
     let Some(call_backs) = shared.context.call_backs.get() else { return };
-    let ((sender, mut calls), mut connections) = (mpsc::channel(BACKLOG as usize), JoinSet::new());
+    let (sender, mut calls) = mpsc::channel(BACKLOG as usize);
+    let mut connections = JoinSet::new();
     let _set_already = call_backs.server.set(sender);
     while let Some(Some(call)) = stop.run_until_cancelled(calls.recv()).await {
         while connections.try_join_next().is_some() {}
@@ -440,7 +443,9 @@ async fn serve_calls(shared: Arc<Shared>, stop: CancellationToken) {
             Entry::Full => shared.context.counters.connections_refused.increment(),
             Entry::Admitted { permit, cut } => {
                 shared.context.counters.unauthenticated_cut.add(cut as u64);
-                let (shared, stop, call) = (shared.clone(), stop.clone(), Some(unfinished));
+                let shared = shared.clone();
+                let stop = stop.clone();
+                let call = Some(unfinished);
                 connections.spawn_on(serve(stream, peer, permit, call, shared, stop), &runtime);
             }
         }
@@ -487,7 +492,8 @@ async fn serve(
     shared: Arc<Shared>,
     stop: CancellationToken,
 ) {
-    let (context, settings) = (&shared.context, shared.context.settings.load_full());
+    let context = &shared.context;
+    let settings = shared.context.settings.load_full();
     if let Err(error) = prepare(&stream, &settings) {
         debug!(%source, %error, "connection lost before the handshake");
         return;

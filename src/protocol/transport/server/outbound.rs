@@ -60,7 +60,8 @@ pub(super) async fn write_output(
                 Some(OutputEvent::Stderr(bytes)) => (true, bytes),
             };
             let (bytes, after) = gather(first, stderr, &mut queue, &life.holder);
-            let (length, bytes) = (bytes.len(), show(bytes));
+            let length = bytes.len();
+            let bytes = show(bytes);
             if !send(&write, reserve.as_mut(), stderr, bytes).await? {
                 break EXIT_UNREAD;
             }

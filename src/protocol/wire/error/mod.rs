@@ -243,14 +243,16 @@ impl Failure {
             Cow::Borrowed(_) => text,
             Cow::Owned(redacted) => redacted,
         };
-        let (message, hint) = (redacted(message.into()), redacted(hint));
+        let message = redacted(message.into());
+        let hint = redacted(hint);
         Failure { code, message, hint, revision: None, reason: None }
     }
 
     /// Creates a failure from an error that has its own hint. If the error's text ends with the
     /// hint, that suffix is removed from the message.
     pub fn of(code: Code, error: &impl Advise) -> Failure {
-        let (text, hint) = (error.to_string(), error.hint());
+        let text = error.to_string();
+        let hint = error.hint();
         Failure::new(code, text.strip_suffix(&format!("; {hint}")).unwrap_or(&text), hint)
     }
 

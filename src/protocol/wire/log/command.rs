@@ -303,7 +303,8 @@ pub fn request_number(input: &[u8]) -> Option<(u64, u64)> {
 /// # Errors
 /// Fails if the input is malformed, has an unknown version, or exceeds a limit.
 pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
-    let (mut requester, lease) = (None, Attach::None);
+    let mut requester = None;
+    let lease = Attach::None;
     let (kind, fields) = split(COMMAND, COMMAND_VERSION, unwrapped(input))?;
     let (envelope, operation) = match kind {
         OPEN_SESSION => {
@@ -314,7 +315,8 @@ pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
         PUT => {
             let Put(envelope, key, value, condition) = decode(COMMAND, fields)?;
             let condition = condition.check(input)?;
-            let (key, value) = (share(input, key), share(input, value));
+            let key = share(input, key);
+            let value = share(input, value);
             (envelope, Operation::Request(Request::Put { key, value, condition, lease }))
         }
         DELETE => {
@@ -324,7 +326,8 @@ pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
         }
         PUT_BY | DELETE_BY => {
             let WriteBy(envelope, key, value, condition, name) = flat::decode(COMMAND, fields)?;
-            let (key, condition) = (share(input, key), condition.check(input)?);
+            let key = share(input, key);
+            let condition = condition.check(input)?;
             requester = Some(Requester { user: name.into(), ..Requester::default() });
             let request = match kind {
                 PUT_BY => Request::Put { key, value: share(input, value), condition, lease },
@@ -440,7 +443,8 @@ mod tests {
             request_id: Some("r".to_owned()),
             operation,
         };
-        let (key, value) = (Bytes::from_static(b"k"), Bytes::from_static(b"v"));
+        let key = Bytes::from_static(b"k");
+        let value = Bytes::from_static(b"v");
         for operation in [
             Operation::Request(Request::Put {
                 key: key.clone(),

@@ -129,7 +129,8 @@ pub fn decode_genesis(text: &str) -> Result<(GenesisFile, Option<u64>), GenesisE
     if text.restored.as_ref().is_some_and(|restored| restored.last_slot().is_none()) {
         return Err(GenesisError("the backup's slot number is too large".to_owned()));
     }
-    let (first, sizes) = (ConfigurationNumber(1), (text.phase1, text.phase2));
+    let first = ConfigurationNumber(1);
+    let sizes = (text.phase1, text.phase2);
     let configuration = members::configuration(first, sizes, text.members).map_err(GenesisError)?;
     let cluster = members::cluster_id(&text.cluster_id).map_err(GenesisError)?;
     let genesis = Genesis { cluster, configuration, window: text.window };

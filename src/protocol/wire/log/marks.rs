@@ -89,9 +89,10 @@ pub fn split_mark(input: &[u8]) -> (Option<Mark>, &[u8]) {
     else {
         return (None, input);
     };
-    let (number, incarnation) = (ProposalNumber::from_raw(number), Incarnation(incarnation));
-    let (configuration, ballot) =
-        (ConfigurationNumber(configuration), Ballot { number, incarnation });
+    let number = ProposalNumber::from_raw(number);
+    let incarnation = Incarnation(incarnation);
+    let configuration = ConfigurationNumber(configuration);
+    let ballot = Ballot { number, incarnation };
     (
         Some(Mark { leadership: Leadership { configuration, ballot }, applied: Slot(applied) }),
         command,

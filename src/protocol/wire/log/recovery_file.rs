@@ -86,7 +86,8 @@ pub fn decode_recovery(text: &str) -> Result<UnsafeRecovery<Bytes>, RecoveryFile
         let found = text.version;
         return Err(RecoveryFileError(format!("unsupported version {found} (expected 1)")));
     }
-    let (number, sizes) = (ConfigurationNumber(text.configuration), (text.phase1, text.phase2));
+    let number = ConfigurationNumber(text.configuration);
+    let sizes = (text.phase1, text.phase2);
     let configuration = members::configuration(number, sizes, text.members);
     let mut votes = Vec::new();
     for vote in &text.votes {
@@ -141,7 +142,8 @@ mod tests {
             learner: true,
         };
         let member = Member { name: "n1".into(), address: "127.0.0.1:1".into(), roles };
-        let (members, majority) = ([(NodeId(1), member)].into(), QuorumSystem::majority(1));
+        let members = [(NodeId(1), member)].into();
+        let majority = QuorumSystem::majority(1);
         let number = ConfigurationNumber(2);
         let payload = Payload::Command(Bytes::from_static(b"\x00\xffx"));
         let vote = Vote {

@@ -115,7 +115,8 @@ mod tests {
             .collect();
         assert_eq!(bytes, expected);
         assert_eq!(decode_head(&bytes), Ok(head.clone()));
-        let (extra, mut longer) = (FileHead { counted: 9, ..head }, Vec::new());
+        let extra = FileHead { counted: 9, ..head };
+        let mut longer = Vec::new();
         encode_head(&extra, &mut longer);
         assert_eq!(longer, [&[1, 1, 0x92], &expected[2..], &[9]].concat());
         assert_eq!(decode_head(&longer), Ok(extra));

@@ -81,7 +81,8 @@ impl WireRecord<'_> {
         if address.len() > ADDRESS_BYTES_MAX || program.len() > PROGRAM_BYTES_MAX {
             return Err(DecodeError::invalid(GOSSIP, "a string is too long"));
         }
-        let (address, program) = (address.to_owned(), program.to_owned());
+        let address = address.to_owned();
+        let program = program.to_owned();
         let report = Report { health, address, program, applied: applied.map(Slot) };
         Ok(AgedRecord { record: Arc::new(Record { id, stamp, report }), age })
     }
@@ -163,7 +164,8 @@ mod tests {
 
     fn record(address: &str, program: &str, applied: Option<u64>) -> AgedRecord {
         let stamp = Stamp { incarnation: 5, version: 6 };
-        let (address, program) = (address.to_owned(), program.to_owned());
+        let address = address.to_owned();
+        let program = program.to_owned();
         let report =
             Report { health: Health::Degraded, address, program, applied: applied.map(Slot) };
         AgedRecord { record: Arc::new(Record { id: NodeId(4), stamp, report }), age: 7 }

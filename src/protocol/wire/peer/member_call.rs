@@ -208,7 +208,8 @@ impl<'a> From<&'a MemberChange> for WireChange<'a> {
 impl WireChange<'_> {
     fn check(self) -> Result<MemberChange, DecodeError> {
         let WireChange(kind, name, address, first, second) = self;
-        let (name, address) = (name.to_owned(), address.to_owned());
+        let name = name.to_owned();
+        let address = address.to_owned();
         let size = |size| u16::try_from(size).map_err(|error| DecodeError::invalid(MEMBERS, error));
         Ok(match kind {
             ADD => MemberChange::Add { name, id: NodeId(first), address },
@@ -240,7 +241,8 @@ fn wire_progress(token: u64, progress: &ChangeProgress) -> WireProgress<'_> {
 impl WireProgress<'_> {
     fn check(self) -> Result<MemberMessage, DecodeError> {
         let WireProgress(token, kind, number, first, message, hint) = self;
-        let (configuration, text) = (ConfigurationNumber(number), first.to_owned());
+        let configuration = ConfigurationNumber(number);
+        let text = first.to_owned();
         let progress = match kind {
             FOLLOWS => ChangeProgress::Follows(configuration),
             WAITS => ChangeProgress::Waits(text),
@@ -364,7 +366,8 @@ mod tests {
 
     #[test]
     fn changes_and_their_progress_round_trip() {
-        let (name, address) = (|| "node4".to_owned(), || "h:7022".to_owned());
+        let name = || "node4".to_owned();
+        let address = || "h:7022".to_owned();
         let to = RoleSet { learner: true, acceptor: false, proposer: true };
         let follows = Some(ConfigurationNumber(4));
         let changes = [

@@ -320,7 +320,8 @@ fn decode_statement(
         FETCHED => {
             let WireFetched(first, entries, chosen, truncation_point, more) = read(fields)?;
             let entries = checked(entries, input)?;
-            let (first, chosen) = (Slot(first), Slot(chosen));
+            let first = Slot(first);
+            let chosen = Slot(chosen);
             let truncation_point = Slot(truncation_point);
             Statement::Fetched { first, entries, chosen, truncation_point, more }
         }
@@ -413,7 +414,8 @@ impl<'a> WireStateReport<'a> {
 impl WireHeartbeat {
     fn statement(self) -> Statement<Bytes> {
         let WireHeartbeat(ballot, round, chosen, configuration) = self;
-        let (chosen, configuration) = (Slot(chosen), ConfigurationNumber(configuration));
+        let chosen = Slot(chosen);
+        let configuration = ConfigurationNumber(configuration);
         Statement::Heartbeat { ballot: ballot.into(), round, chosen, configuration }
     }
 }

@@ -128,7 +128,8 @@ mod tests {
 
     #[test]
     fn a_presence_keeps_its_layout() {
-        let (listening, source) = ("[::1]:7".parse().unwrap(), "::2".parse().unwrap());
+        let listening = "[::1]:7".parse().unwrap();
+        let source = "::2".parse().unwrap();
         let presence = Presence {
             incarnation: NonZeroU64::new(9),
             is_fenced: true,

@@ -141,7 +141,8 @@ fn wire_distances(it: &Distances) -> WireDistances {
 
 fn checked_distances(fields: WireDistances) -> Result<Distances, DecodeError> {
     let ((times, writes, reads, has_slow_links), (tails, comparison)) = fields;
-    let (round_trips, tail_round_trips) = (checked_times(times)?, checked_times(tails)?);
+    let round_trips = checked_times(times)?;
+    let tail_round_trips = checked_times(tails)?;
     let comparison = comparison.map(|(requests, before, after)| Comparison {
         requests,
         before: time(before),
@@ -190,7 +191,9 @@ pub(crate) fn decode_sites(input: &[u8]) -> Result<SiteMessage, DecodeError> {
         PLACED => {
             let ((ballot, (reason, from, before, after), age_seconds), basis) =
                 decode::<((WireBallot, (u8, u64, u32, u32), u32), u8)>(WHAT, fields)?;
-            let (from, before, after) = (NodeId(from), time(before), time(after));
+            let from = NodeId(from);
+            let before = time(before);
+            let after = time(after);
             let reason = match (reason, basis) {
                 (0, 0) => Reason::Operator,
                 (1, 0) => Reason::Zone { from },
@@ -213,7 +216,8 @@ mod tests {
 
     #[test]
     fn messages_keep_their_layout() {
-        let (before, after) = (time(9), time(3));
+        let before = time(9);
+        let after = time(3);
         let distances = Distances {
             round_trips: BTreeMap::from([(NodeId(2), time(9))]),
             writes: 3,

@@ -89,7 +89,8 @@ pub(super) fn decode_snapshot(input: &Bytes) -> Result<SnapshotMessage, DecodeEr
         }
         CHUNK => {
             let WireChunk(slot, file_bytes, offset, checksum, bytes) = decode(SNAPSHOT, fields)?;
-            let (slot, bytes) = (Slot(slot), share(input, bytes));
+            let slot = Slot(slot);
+            let bytes = share(input, bytes);
             SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes }
         }
         HELD => {
@@ -106,7 +107,8 @@ mod tests {
 
     #[test]
     fn messages_round_trip_and_keep_their_layout() {
-        let (slot, bytes) = (Slot(7), Bytes::from_static(b"x"));
+        let slot = Slot(7);
+        let bytes = Bytes::from_static(b"x");
         let chunk = SnapshotMessage::Piece { slot, file_bytes: 9, offset: 8, checksum: 3, bytes };
         let layouts: [(SnapshotMessage, &[u8]); 4] = [
             (SnapshotMessage::Ask { slot: None, offset: 0 }, &[1, 56, 0x92, 0xc0, 0]),

@@ -303,7 +303,9 @@ pub(super) fn encode_call(call: &StoreCall, out: &mut Vec<u8>) {
                     (None, text(prefix), after.as_ref().map(text), *limit, *keys_only)
                 }
             };
-            let (token, page, linearizable) = (*token, *page, *linearizable);
+            let token = *token;
+            let page = *page;
+            let linearizable = *linearizable;
             let fields =
                 WireRead(token, page, linearizable, micros, key, prefix, after, limit, keys_only);
             encode(VERSION, READ, &fields, out);
@@ -329,7 +331,8 @@ pub(crate) fn encode_response(answer: &StoreAnswer, out: &mut Vec<u8>) {
         StoreAnswer::Found { token, page, found } => {
             let records = found.records.iter().map(|record| {
                 let value = record.value.as_ref().map(text);
-                let (revision, created) = (record.revision, record.create_revision);
+                let revision = record.revision;
+                let created = record.create_revision;
                 WireRecord(text(&record.key), value, revision, created, record.version)
             });
             let fields = WireFound(*token, *page, found.revision, records.collect(), found.ended);
@@ -359,13 +362,15 @@ pub(super) fn decode_either(input: &Bytes) -> Result<CallOrResponse, DecodeError
     Ok(match kind {
         GET_OUTCOMES => {
             let WireGetOutcomes(high, low, session, sequences) = decode(STORE_CALL, fields)?;
-            let (nonce, session) = (whole(high, low), SessionId(session));
+            let nonce = whole(high, low);
+            let session = SessionId(session);
             CallOrResponse::Call(StoreCall::AskOutcomes { nonce, session, sequences })
         }
         READ => CallOrResponse::Call(decode::<WireRead<'_>>(STORE_CALL, fields)?.check(input)),
         REQUEST => {
             let (token, micros, question): (u64, u64, WireQuery) = decode(STORE_CALL, fields)?;
-            let (patience, question) = (Duration::from_micros(micros), question.into());
+            let patience = Duration::from_micros(micros);
+            let question = question.into();
             CallOrResponse::Call(StoreCall::Ask { token, patience, question })
         }
         RESPONSE => {

@@ -44,7 +44,8 @@ pub enum StoreClaim {
 impl StoreClaim {
     /// Decodes a report from the slot and digest of a `Held` message.
     pub fn of(Slot(word): Slot, digest: u64) -> StoreClaim {
-        let (slot, has) = (Slot(word & !FLAGS), |flag| word & flag != 0);
+        let slot = Slot(word & !FLAGS);
+        let has = |flag| word & flag != 0;
         if has(WANTED) {
             StoreClaim::Wanted(slot)
         } else if has(DURABLE) {
@@ -52,7 +53,8 @@ impl StoreClaim {
         } else if slot == Slot(0) {
             StoreClaim::Nothing
         } else {
-            let (is_copy, is_disputed) = (has(COPY), has(DISPUTED));
+            let is_copy = has(COPY);
+            let is_disputed = has(DISPUTED);
             StoreClaim::Snapshot(HeldSnapshot { slot, digest, is_copy, is_disputed })
         }
     }

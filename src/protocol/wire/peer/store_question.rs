@@ -59,7 +59,8 @@ impl WireQuery {
             Visibility::Reader(scope) => WireVisibility::Reader(spans(scope)),
             Visibility::Admin => WireVisibility::Admin,
         };
-        let (user, scope) = (requester.user.to_string(), spans(&requester.scope));
+        let user = requester.user.to_string();
+        let scope = spans(&requester.scope);
         let login = requester.login.as_ref().map(|login| login.as_str().to_owned());
         WireQuery(request.clone(), purpose, user, scope, visibility, login)
     }

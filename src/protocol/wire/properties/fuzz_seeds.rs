@@ -128,7 +128,8 @@ fn every_variant_has_a_seed() {
     }
     let stored = stored();
     for path in generated.keys().chain(stored.keys()) {
-        let (found, expected) = (stored.get(path), generated.get(path));
+        let found = stored.get(path);
+        let expected = generated.get(path);
         assert!(found == expected, "{} differs; see the top of {}", path.display(), file!());
     }
 }

@@ -65,7 +65,8 @@ impl Source {
 
     /// Generates a value that satisfies `is_valid`. Variants in rejected values are not recorded.
     pub(super) fn such_that<T: Generate>(&mut self, is_valid: impl Fn(&T) -> bool) -> T {
-        let (chosen, items_left) = (self.chosen.len(), self.items_left);
+        let chosen = self.chosen.len();
+        let items_left = self.items_left;
         for _ in 0..ATTEMPTS_MAX {
             let value = self.any();
             if is_valid(&value) {

@@ -51,7 +51,8 @@ fn check_decoding<T: Debug + PartialEq>(bytes: &Bytes, decode: Decode<T>, expect
     assert_eq!(decode(bytes).as_ref(), Ok(expected));
     // Use the checksum as a reproducible random number.
     let random = crc32c::crc32c(bytes);
-    let (at, byte) = ((random >> 8) as usize % bytes.len(), random as u8);
+    let at = (random >> 8) as usize % bytes.len();
+    let byte = random as u8;
     for end in [at, bytes.len() - 1] {
         assert!(decode(&bytes.slice(..end)).is_err(), "decodes when cut at {end}: {expected:?}");
     }
@@ -89,7 +90,8 @@ fn check_request(mut framed: RequestFrame) {
 }
 
 fn check_credit(id: u64, poll: Poll, credit: Option<Credit>) {
-    let (timeout, client_request) = (Duration::from_secs(1), Request::Watch(poll).into());
+    let timeout = Duration::from_secs(1);
+    let client_request = Request::Watch(poll).into();
     let frame = written(|out| put_request(id, timeout, &client_request, credit, out));
     let expected = RequestFrame { id, timeout, client_request, credit };
     check_decoding(&frame.slice(HEADER_BYTES..), decode_framed, &expected);
@@ -209,7 +211,8 @@ proptest! {
 
 /// Checks a write in all three encodings: RPC frame, log command and forwarded peer request.
 fn check_everywhere(request: Request) {
-    let (timeout, requester) = (Duration::from_secs(1), Requester::default());
+    let timeout = Duration::from_secs(1);
+    let requester = Requester::default();
     let client_request = request.clone().into();
     check_request(RequestFrame { id: 1, timeout, client_request, credit: None });
     let command = Command {
@@ -234,7 +237,8 @@ fn check_everywhere(request: Request) {
 #[test]
 fn the_largest_values() {
     for bytes in [0xffff, 0x1_0000, VALUE_BYTES_MAX, VALUE_BYTES_MAX + 1, LARGE_VALUE_BYTES_MAX] {
-        let (value, condition) = (vec![b'v'; bytes].into(), Condition::Always);
+        let value = vec![b'v'; bytes].into();
+        let condition = Condition::Always;
         check_everywhere(Request::Put { key: "k".into(), value, condition, lease: Attach::None });
     }
 }
@@ -243,7 +247,8 @@ fn the_largest_values() {
 fn the_deepest_transaction_and_its_results() {
     let read = Op::Get(RangeRead::new(KeyRange::Between("a".into(), "z".into())));
     let mut txn = Txn { then: vec![Op::put("k", "v"), read], ..Txn::default() };
-    let (key, value) = ("k".into(), "v".into());
+    let key = "k".into();
+    let value = "v".into();
     let item = Item { key, value, revision: 1, create_revision: 1, version: 1, lease: None };
     let mut results = vec![OpResult::Get(Items { items: vec![item], count: 1, more: false })];
     for _ in 1..TXN_DEPTH_MAX {

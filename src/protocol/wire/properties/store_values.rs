@@ -210,7 +210,8 @@ impl Generate for Event {
     fn generate(source: &mut Source) -> Event {
         let key: Bytes = not_empty(source);
         let with_key = |item: Option<Item>| item.map(|item| Item { key: key.clone(), ..item });
-        let (item, previous) = (with_key(source.any()), with_key(source.any()));
+        let item = with_key(source.any());
+        let previous = with_key(source.any());
         Event { key, revision: source.any(), item, previous, user: source.any() }
     }
 }

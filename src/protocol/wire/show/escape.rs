@@ -16,7 +16,8 @@ pub fn visible(bytes: &[u8]) -> String {
 
 /// Reverses [`visible`]. Returns `None` if `shown` is not the escaped form of a UTF-8 string.
 pub fn from_visible(shown: &str) -> Option<String> {
-    let (mut bytes, mut rest) = (Vec::new(), shown);
+    let mut bytes = Vec::new();
+    let mut rest = shown;
     while let Some((plain, escaped)) = rest.split_once('\\') {
         let (byte, length) = match escaped.bytes().next()? {
             b'n' => (b'\n', 1),
@@ -127,7 +128,8 @@ mod tests {
 
     /// Unescapes as `printf '%b'` does.
     fn unescape(shown: &str) -> Vec<u8> {
-        let (mut bytes, mut rest) = (Vec::new(), shown.as_bytes());
+        let mut bytes = Vec::new();
+        let mut rest = shown.as_bytes();
         while let [first, tail @ ..] = rest {
             let (byte, used) = match (first, tail) {
                 (b'\\', [b'n', ..]) => (b'\n', 2),

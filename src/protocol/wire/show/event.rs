@@ -258,7 +258,9 @@ impl ProtocolEvent {
     /// Formats the event as a line of text, including the newline.
     pub fn to_line(&self, columns: Columns) -> String {
         let Columns { node, peers } = columns;
-        let (time, name, word) = (self.at.time_of_day(), &self.node, self.what.word());
+        let time = self.at.time_of_day();
+        let name = &self.node;
+        let word = self.what.word();
         let mut line = format!("{time} {name:node$}  ");
         let names = self.peers.join(" ");
         let _ = match self.event {
@@ -291,7 +293,8 @@ impl ProtocolEvent {
         let mut facts = Vec::new();
         if let Some(ballot) = self.ballot {
             let number = ProposalNumber::from_raw(ballot.0);
-            let (counter, proposer) = (number.counter(), number.proposer().value());
+            let counter = number.counter();
+            let proposer = number.proposer().value();
             facts.push(match self.what {
                 What::Prepare | What::Campaigns => {
                     format!("ballot {} (attempt {counter} of proposer {proposer})", ballot.0)

@@ -119,7 +119,8 @@ impl HistoryTable {
             (_, true) => "more changes follow; ",
             _ => "",
         };
-        let (first, ago) = (page.first, age(page.first_age_millis / 1000));
+        let first = page.first;
+        let ago = age(page.first_age_millis / 1000);
         match first > page.last {
             true => format!("{rows}{before}the history is empty, and begins at revision {first}\n"),
             false => format!("{rows}{before}the history begins at revision {first}, {ago} ago\n"),

@@ -45,7 +45,8 @@ impl fmt::Display for PlacementReason {
             }
             Self::Zone { from } => write!(f, "it is in leader.zone, and {from} is not"),
             Self::Latency { from, before_seconds, after_seconds, measured, moved_back } => {
-                let (before, after) = (before_seconds * 1e3, after_seconds * 1e3);
+                let before = before_seconds * 1e3;
+                let after = after_seconds * 1e3;
                 let what = match (moved_back, measured) {
                     (true, _) => "leadership moved back, because its measured request latency was",
                     (false, true) => "the measured request latency is",

@@ -75,7 +75,8 @@ impl ProbeReport {
     /// Formats one line for each check, followed by a line with `ok` or `failed`.
     pub fn lines(&self) -> String {
         let line = |check: &Check| {
-            let (name, why) = (&check.name, one_line(&check.why));
+            let name = &check.name;
+            let why = one_line(&check.why);
             match (check.passed, why.is_empty()) {
                 (true, true) => format!("[+]{name} ok\n"),
                 (true, false) => format!("[+]{name} ok: {why}\n"),

@@ -28,7 +28,8 @@ pub fn without_private_keys(text: &str) -> Cow<'_, str> {
     if !has_label && !text.contains(PEM_MARK) && !ENCODED_MARKS.iter().any(|it| text.contains(it)) {
         return Cow::Borrowed(text);
     }
-    let (mut kept, mut rest) = (String::new(), text);
+    let mut kept = String::new();
+    let mut rest = text;
     // In each iteration, `label` is the text between a marker's opening dashes and `PEM_MARK`, such
     // as `BEGIN OPENSSH `.
     let mut is_after_begin = false;
@@ -107,7 +108,8 @@ mod tests {
     #[test]
     fn a_private_key_is_taken_out_also_if_it_is_cut_or_escaped() {
         let mark = |word: &str| format!("-----{word} OPENSSH {PEM_MARK}");
-        let (begin, end) = (mark("BEGIN"), mark("END"));
+        let begin = mark("BEGIN");
+        let end = mark("END");
         let table = [
             (format!("bad {begin}\n{LINE}\nAQID\n{end}\nhere"), "bad [redacted]\nhere"),
             (format!("\"{begin}\\n{LINE}\\n{end}\\n\""), "\"[redacted]\\n\""),

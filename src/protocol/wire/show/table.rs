@@ -29,7 +29,9 @@ pub fn mebibytes(bytes: u64) -> String {
 /// Formats a duration with at most two units, such as `20.0ms` or `1h02m`.
 pub fn short_duration(seconds: f64) -> String {
     let whole = seconds as u64;
-    let (days, hours, minutes) = (whole / 86_400, whole / 3600 % 24, whole / 60 % 60);
+    let days = whole / 86_400;
+    let hours = whole / 3600 % 24;
+    let minutes = whole / 60 % 60;
     match seconds {
         s if s < 0.001 => format!("{:.0}us", s * 1e6),
         s if s < 1.0 => format!("{:.1}ms", s * 1e3),

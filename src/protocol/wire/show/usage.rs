@@ -10,7 +10,8 @@ use crate::store::usage::{QuotaUsage, Usage, UsagePart};
 fn rest(Usage { total, parts, .. }: &Usage) -> Option<UsagePart> {
     let left =
         |of: fn(&UsagePart) -> u64| parts.iter().map(of).fold(of(total), u64::saturating_sub);
-    let (keys, bytes) = (left(|it| it.keys), left(|it| it.bytes));
+    let keys = left(|it| it.keys);
+    let bytes = left(|it| it.bytes);
     (keys > 0).then(|| UsagePart { name: "(all others)".into(), keys, bytes })
 }
 
@@ -38,7 +39,8 @@ pub(super) fn fields(usage: &Usage) -> Fields {
 }
 
 pub(super) fn text(usage: &Usage) -> String {
-    let (rest, total) = (rest(usage), UsagePart { name: "(total)".into(), ..usage.total });
+    let rest = rest(usage);
+    let total = UsagePart { name: "(total)".into(), ..usage.total };
     let row = |it: &UsagePart| [size(it.bytes), it.keys.to_string(), visible(&it.name)];
     let leases = usage.leases.filter(|it| it.count > 0);
     let leases =

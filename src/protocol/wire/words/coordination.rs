@@ -252,7 +252,8 @@ pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
         None if args.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
         None => KeyRange::Key(parse_key(start)?),
     };
-    let (command, runs_if_absent) = (command_after(args, 1)?, args.has("--absent"));
+    let command = command_after(args, 1)?;
+    let runs_if_absent = args.has("--absent");
     if runs_if_absent && (command.is_empty() || !matches!(keys, KeyRange::Key(_))) {
         let hint = "remove --absent; with a prefix, the command runs even if there are no keys";
         return Err(Failure::usage("--absent requires a single key and a command", hint));
@@ -424,7 +425,8 @@ fn parse_show(args: &Arguments<'_>, verb: &VerbSpec) -> Result<RequestOrRecipe, 
     if let Some(more) = args.operands.get(1) {
         return Err(unexpected_argument(verb, more));
     }
-    let (name, is_election) = (parse_key(operand(args, 0))?, verb.name == ELECT.name);
+    let name = parse_key(operand(args, 0))?;
+    let is_election = verb.name == ELECT.name;
     Ok(Recipe::Show { name, is_election }.into())
 }
 

@@ -97,7 +97,8 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
             Err(Failure::usage("--all requires an empty prefix", "leave it out"))
         }
         _ => {
-            let (is_confirmed, skips_changed) = (args.has("--yes"), args.has("--skip-changed"));
+            let is_confirmed = args.has("--yes");
+            let skips_changed = args.has("--skip-changed");
             let save = args.value("--save").map(|path| OsStr::from_bytes(path).into());
             Ok(Recipe::Undo(UndoPlan { goal, prefix, is_confirmed, skips_changed, save }).into())
         }

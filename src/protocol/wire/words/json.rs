@@ -118,7 +118,8 @@ pub(crate) fn required<T>(name: &str, value: Option<T>) -> Result<T, Failure> {
 
 impl Object {
     pub(crate) fn parse(text: &[u8]) -> Result<Object, Failure> {
-        let (values, mut reader) = (Cell::new(0), serde_json::Deserializer::from_slice(text));
+        let values = Cell::new(0);
+        let mut reader = serde_json::Deserializer::from_slice(text);
         let read = AnyValue(&values).deserialize(&mut reader);
         match read.and_then(|value| reader.end().map(|()| value)) {
             Ok(Value::Object(object)) => Ok(object),

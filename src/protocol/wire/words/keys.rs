@@ -104,7 +104,8 @@ pub(super) const COMPACT: VerbSpec = VerbSpec {
 };
 
 pub(super) fn parse_put(args: &Arguments<'_>) -> Result<Request, Failure> {
-    let (key, value) = (parse_key(operand(args, 0))?, parse_value(operand(args, 1))?);
+    let key = parse_key(operand(args, 0))?;
+    let value = parse_value(operand(args, 1))?;
     check_conflicts(args, "--lease", &["--ttl"])?;
     let lease = match (args.value("--lease"), args.value("--ttl")) {
         (Some(id), _) => Attach::Lease(parse_lease(id)?),
@@ -115,7 +116,8 @@ pub(super) fn parse_put(args: &Arguments<'_>) -> Result<Request, Failure> {
 }
 
 pub(super) fn parse_get(args: &Arguments<'_>) -> Result<Request, Failure> {
-    let (key, at) = (parse_key(operand(args, 0))?, parse_at(args)?);
+    let key = parse_key(operand(args, 0))?;
+    let at = parse_at(args)?;
     Ok(Request::Get { key, consistency: parse_consistency(args)?, at })
 }
 

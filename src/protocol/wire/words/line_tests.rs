@@ -72,7 +72,9 @@ fn verbs_without_operands() {
     assert_eq!(verb("leader transfer node2"), Verb::Transfer { to: Some("node2".into()) });
     assert_eq!(verb("logs"), Verb::Logs(LogQuery::default()));
     let grep = Some("Accept".to_owned());
-    let (protocol, follow, node) = (true, true, Some("a1".to_owned()));
+    let protocol = true;
+    let follow = true;
+    let node = Some("a1".to_owned());
     assert_eq!(
         verb("logs -f --protocol --grep Accept --lines 32768 --node a1"),
         Verb::Logs(LogQuery { lines: 32_768, protocol, grep, follow, node })

@@ -30,7 +30,8 @@ pub struct LogQuery {
 
 impl Default for LogQuery {
     fn default() -> LogQuery {
-        let (protocol, follow) = (false, false);
+        let protocol = false;
+        let follow = false;
         LogQuery { lines: LOG_LINES_DEFAULT, protocol, grep: None, follow, node: None }
     }
 }

@@ -38,7 +38,8 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
             (&[], Some(MemberChange::Address { name: name(node), address: name(address) }))
         }
         [b"quorums"] => {
-            let (phase1, phase2) = (size(sorted, "--phase1")?, size(sorted, "--phase2")?);
+            let phase1 = size(sorted, "--phase1")?;
+            let phase2 = size(sorted, "--phase2")?;
             (&["--phase1", "--phase2"], Some(MemberChange::Quorums { phase1, phase2 }))
         }
         [word, ..] => return Err(unexpected_argument(spec, word)),
@@ -103,7 +104,8 @@ pub(super) fn to_args(change: &MemberChange) -> Vec<String> {
         MemberChange::Replace { name } => words(&["replace", name]),
         MemberChange::Address { name, address } => words(&["address", name, address]),
         MemberChange::Quorums { phase1, phase2 } => {
-            let (phase1, phase2) = (phase1.to_string(), phase2.to_string());
+            let phase1 = phase1.to_string();
+            let phase2 = phase2.to_string();
             words(&["quorums", "--phase1", &phase1, "--phase2", &phase2])
         }
     }

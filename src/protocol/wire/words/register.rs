@@ -44,7 +44,8 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
 };
 
 pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
-    let (command, line) = (command_after(args, 2)?, args.value("--check"));
+    let command = command_after(args, 2)?;
+    let line = args.value("--check");
     let interval = args.duration("--check-every")?;
     // There is "no check to run" if `--check` is blank, or if `--check-every` is given without it.
     if command.is_empty() {
@@ -61,8 +62,8 @@ pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
             format!("give at least {CHECK_INTERVAL_MIN:?}"),
         ));
     }
-    let (drain_time, keeps_until_exit) =
-        (args.duration("--drain-time")?, args.has("--keep-until-exit"));
+    let drain_time = args.duration("--drain-time")?;
+    let keeps_until_exit = args.has("--keep-until-exit");
     if keeps_until_exit && drain_time.is_some() {
         let message = "--drain-time has no effect with --keep-until-exit";
         return Err(Failure::usage(message, "use only one of the two flags"));

@@ -22,7 +22,8 @@ fn listed(forms: &[String]) -> String {
 /// Returns the error for an argument that the subcommand does not accept in this position. If
 /// `word` begins some of the usage lines, the fault is in the arguments after it.
 pub(super) fn unexpected_argument(spec: &VerbSpec, word: &[u8]) -> Failure {
-    let (verb, word) = (spec.name, printable(word));
+    let verb = spec.name;
+    let word = printable(word);
     // An upper-case word in a usage line is a placeholder, and must not match literally.
     let begins = |form: &&str| {
         form.split(' ').next() == Some(&*word)
@@ -130,7 +131,8 @@ fn quotes_hint(spec: &VerbSpec) -> String {
 /// Returns the error for a file name in place of standard input. The subcommand never opens a file,
 /// because over ssh that would be the node's file.
 pub(super) fn not_a_file(spec: &VerbSpec, name: &[u8]) -> Failure {
-    let (verb, name) = (spec.name, printable(&super::join([name])));
+    let verb = spec.name;
+    let name = printable(&super::join([name]));
     let message = format!("`{verb}` reads standard input, and does not open files");
     Failure::usage(message, paxos_hint!("redirect the file: {}", "{verb} < {name}"))
 }

@@ -106,7 +106,9 @@ fn lock<B>(input: &Mutex<Input<B>>) -> MutexGuard<'_, Input<B>> {
 /// Feeds standard input to the batch, and resumes reading after backpressure. Runs until the future
 /// is dropped.
 pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Infallible {
-    let (lines, large, reserved) = (Lines::new(batch.options.raw), None, None);
+    let lines = Lines::new(batch.options.raw);
+    let large = None;
+    let reserved = None;
     let input = Input {
         batch: Arc::clone(batch),
         lines,
@@ -152,8 +154,9 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
 
 /// Parses a large line and checks its limits and permissions on a worker thread.
 async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Job> {
-    let (executor, access, options) =
-        (Arc::clone(&batch.executor), batch.access.clone(), batch.options);
+    let executor = Arc::clone(&batch.executor);
+    let access = batch.access.clone();
+    let options = batch.options;
     let _held = batch.output.holder().hold(line.bytes.len());
     let parse = move || {
         let mut job = Job::new(line, options)?;

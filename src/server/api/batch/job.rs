@@ -69,7 +69,8 @@ impl Job {
             Ok(Verb::Status | Verb::Metrics(_) | Verb::Logs(_)) => (0, true),
             _ => (0, false),
         };
-        let (bytes, read) = (line.len() + parts, is_read.then_some(line));
+        let bytes = line.len() + parts;
+        let read = is_read.then_some(line);
         Job { id, request, is_admitted: false, read, bytes, input_failure: None }
     }
 }

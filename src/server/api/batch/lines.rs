@@ -106,8 +106,8 @@ impl Lines {
 
     pub(crate) fn next(&mut self) -> Option<InputLine> {
         let bytes = self.has_line().then(|| self.buffer[self.consumed..self.searched].to_vec())?;
-        let (is_truncated, is_text) =
-            (std::mem::take(&mut self.is_truncated), self.decoder.is_text());
+        let is_truncated = std::mem::take(&mut self.is_truncated);
+        let is_text = self.decoder.is_text();
         let number = self.number + 1;
         let quoted_feeds = self.ends.restart();
         self.number = number + quoted_feeds;
@@ -126,11 +126,13 @@ mod tests {
 
     #[test]
     fn lines_are_the_same_however_their_input_is_split() {
-        let (most, cut) = (LINE_BYTES_MAX, (HEAD_BYTES, true));
+        let most = LINE_BYTES_MAX;
+        let cut = (HEAD_BYTES, true);
         let lengths = [3, 0, most, most + 1, 5, most + 99_999];
         let input = lengths.map(|length| vec![b'x'; length]).join(&b'\n');
         for chunk_bytes in [1000, most, input.len()] {
-            let (mut lines, mut got) = (Lines::new(false), Vec::new());
+            let mut lines = Lines::new(false);
+            let mut got = Vec::new();
             for chunk in input.chunks(chunk_bytes) {
                 lines.push(chunk);
                 got.extend(std::iter::from_fn(|| lines.next()));

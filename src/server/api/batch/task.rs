@@ -58,7 +58,8 @@ impl<B: Backend> Batch<B> {
             // when its deadline has passed.
             self.to_writer.notified().await;
             self.lock().is_writing = true;
-            let (mut out, next) = (Vec::new(), || self.lock().pop());
+            let mut out = Vec::new();
+            let next = || self.lock().pop();
             while let Some(done) = next() {
                 match &done.result {
                     Some(result) if !done.size.is_large() => {
@@ -114,7 +115,8 @@ impl<B: Backend> Batch<B> {
 
     /// Reads as much of a list as fits in memory. [`Batch::continue_list`] writes the rest.
     async fn list(&self, args: DataCommand, timeout: Duration) -> Result<CommandResult, Failure> {
-        let (executor, request) = (&*self.executor, &args.client_request);
+        let executor = &*self.executor;
+        let request = &args.client_request;
         executor.admit_counted(&self.access, request)?;
         let _permit = self.lists.acquire().await;
         let started = Instant::now();
@@ -130,7 +132,8 @@ impl<B: Backend> Batch<B> {
 
     /// Parses the line of a read again.
     async fn parse_again(&self, line: Vec<u8>) -> Result<ParsedCommand, Failure> {
-        let (timeout, bytes) = (self.options.timeout, line.len());
+        let timeout = self.options.timeout;
+        let bytes = line.len();
         let parse =
             move || line::parse_batch_entry(&line, timeout).expect("the line parsed before").1;
         match bytes > INLINE_REQUEST_BYTES_MAX {

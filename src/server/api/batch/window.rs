@@ -184,13 +184,15 @@ impl<B: Backend> Batch<B> {
             Reservation::default()
         };
         let enter = |call| {
-            let (is_done, result, size) = (false, None, Size::default());
+            let is_done = false;
+            let result = None;
+            let size = Size::default();
             self.enter(Entry { id, is_done, result, read, bytes, size, held, call }, has_more)
         };
         match request {
             Ok(ParsedCommand { verb: Verb::Data(args), timeout, .. }) if self.is_direct(&args) => {
-                let (name, writes) =
-                    (data::name(&args.client_request), args.client_request.writes());
+                let name = data::name(&args.client_request);
+                let writes = args.client_request.writes();
                 let started = Instant::now();
                 let overdue = started + timeout + GRACE;
                 let ticket = enter(Some(Call { name, writes, started, overdue }));
@@ -251,7 +253,8 @@ impl<B: Backend> Batch<B> {
         }
         // Use a weak reference, so that a pending request does not keep a disconnected client's
         // batch alive.
-        let (batch, request) = (Arc::downgrade(self), submitted.request.clone());
+        let batch = Arc::downgrade(self);
+        let request = submitted.request.clone();
         self.executor.submit(&self.access, submitted, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
@@ -282,7 +285,8 @@ impl<B: Backend> Batch<B> {
 
     /// Completes a request. Does nothing if the request has already timed out.
     pub(super) fn complete(&self, ticket: u64, result: Result<CommandResult, Failure>) {
-        let (window, holder) = (&mut *self.lock(), self.output.holder());
+        let window = &mut *self.lock();
+        let holder = self.output.holder();
         // A response may bypass the writer only if the writer has nothing else to do.
         let is_alone = window.entries.len() == 1
             && !(window.has_more || window.has_ended || window.is_writing);

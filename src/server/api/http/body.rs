@@ -61,7 +61,8 @@ pub(super) async fn read(
         let Some(chunk) = frame.data_ref() else { continue };
         // `push` may have to wait for free memory. The client is not at fault for that delay, so
         // the connection is not idle meanwhile, and the delay is added to the deadline.
-        let (_has_permit, since) = (permit.set_used(), Instant::now());
+        let _has_permit = permit.set_used();
+        let since = Instant::now();
         let pushed = intake.push(chunk).await;
         pushed.map_err(|busy| (StatusCode::SERVICE_UNAVAILABLE, busy.message))?;
         deadline += since.elapsed();

@@ -123,7 +123,8 @@ async fn handle(
     state: &HttpConnection,
     request: hyper::Request<Incoming>,
 ) -> Result<hyper::Response<Outgoing>, Infallible> {
-    let (version, busy) = (request.version(), Arc::clone(&state.busy));
+    let version = request.version();
+    let busy = Arc::clone(&state.busy);
     let mut response = respond(state, request).await;
     // If another client is waiting because of the connection limit, close this connection to make
     // room. Announce the close in this response. Otherwise the current client might send a further

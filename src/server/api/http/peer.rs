@@ -144,7 +144,8 @@ impl Peer {
     /// connection, and a client that is still sending could lose the response (RFC 9112, 9.6).
     pub(crate) async fn linger(mut self) {
         let draining = async {
-            let (_client_is_gone, mut unread) = (self.shutdown().await, vec![0; 16 << 10]);
+            let _client_is_gone = self.shutdown().await;
+            let mut unread = vec![0; 16 << 10];
             while let Ok(Ok(1..)) = timeout(LINGER_SILENCE_MAX, self.read(&mut unread)).await {}
         };
         let _still_sends = timeout(LINGER_MAX, draining).await;

@@ -46,7 +46,8 @@ fn weight_of(headers: &HeaderMap, media_type: &str) -> Option<(Match, u16)> {
 }
 
 fn split_outside_quotes(text: &str, separator: char) -> impl Iterator<Item = &str> {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     let splits = move |next: char| {
         is_quoted ^= next == '"' && !is_escaped;
         is_escaped = is_quoted && next == '\\' && !is_escaped;

@@ -165,7 +165,8 @@ impl Backend for Node {
 impl Node {
     async fn open(&self, command: &str) -> Attachment {
         let metrics = Arc::new(Metrics::new("local", "node1"));
-        let (source, request) = (([127, 0, 0, 1], 0).into(), ExecRequest::Exec(command.into()));
+        let source = ([127, 0, 0, 1], 0).into();
+        let request = ExecRequest::Exec(command.into());
         let (session, client) = ExecSession::detached(Principal::Local, source, request);
         Api::new(self.clone(), metrics, "/nonexistent/paxos.log".into()).start(session);
         settle().await;

@@ -32,7 +32,8 @@ impl Workers {
         tenant: &Tenant,
         work: W,
     ) -> impl Future<Output = T> + use<T, W> {
-        let (pool, tenant) = (Arc::clone(&self.0), tenant.clone());
+        let pool = Arc::clone(&self.0);
+        let tenant = tenant.clone();
         let (mut done, result) = oneshot::channel();
         tokio::spawn(async move {
             let permit = tokio::select! {
@@ -64,8 +65,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_busy_tenant_does_not_block_other_tenants() {
-        let (workers, [greedy, other]) =
-            (Workers::default(), ["greedy", "other"].map(Tenant::named));
+        let workers = Workers::default();
+        let [greedy, other] = ["greedy", "other"].map(Tenant::named);
         let first = workers.0.wait(&greedy).await;
         let mut second = Box::pin(workers.run(&greedy, || ()));
         let thread = workers.run(&other, || std::thread::current().id()).await;

@@ -92,7 +92,8 @@ impl AccountSocket {
     /// process's account its owner. Returns `None` if the directory is missing or has another
     /// owner.
     pub(crate) fn bind(cluster: &str, host: Host) -> Result<Option<AccountSocket>, SocketError> {
-        let (directory, own) = (accounts_directory(cluster), rustix::process::geteuid().as_raw());
+        let directory = accounts_directory(cluster);
+        let own = rustix::process::geteuid().as_raw();
         if !directory.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() == own) {
             return Ok(None);
         }
@@ -151,8 +152,10 @@ impl Host {
         api: Api<B>,
     ) {
         // The memory budget cancels `cut` if it has to disconnect this client.
-        let (changes, cut) = (self.trust.changes(), CancellationToken::new());
-        let (name, is_owner) = (account_user(peer.user, &self.node), socket::is_owner(peer.user));
+        let changes = self.trust.changes();
+        let cut = CancellationToken::new();
+        let name = account_user(peer.user, &self.node);
+        let is_owner = socket::is_owner(peer.user);
         let (allowance, client) = if is_owner {
             (AccountAccess::Nothing, (Principal::Local, ConnectionBudget::default()))
         } else {

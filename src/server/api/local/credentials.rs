@@ -31,7 +31,8 @@ fn supplementary_groups(stream: &UnixStream) -> io::Result<Vec<u32>> {
     // cannot change between the calls.
     for _ in 0..2 {
         let mut bytes = size_of_val(&groups[..]) as socklen_t;
-        let (socket, buffer) = (stream.as_raw_fd(), groups.as_mut_ptr().cast());
+        let socket = stream.as_raw_fd();
+        let buffer = groups.as_mut_ptr().cast();
         // SAFETY: the socket is open, and the kernel writes at most `bytes` to the buffer.
         let result = unsafe { getsockopt(socket, SOL_SOCKET, SO_PEERGROUPS, buffer, &mut bytes) };
         let error = io::Error::last_os_error();

@@ -128,7 +128,8 @@ impl LocalSocket {
             match accept_unreserved(&self.socket, Priority::Node).await {
                 Ok(stream) => {
                     beat.busy(Work::Admitting);
-                    let (start, ahead) = (start.clone(), self.read_ahead);
+                    let start = start.clone();
+                    let ahead = self.read_ahead;
                     tokio::spawn(async move {
                         if let Err(error) = serve_connection(
                             stream,
@@ -235,7 +236,8 @@ async fn read_opening(
     from: &mut OwnedReadHalf,
     to: &mut OwnedWriteHalf,
 ) -> io::Result<(Option<LoginName>, Vec<u8>)> {
-    let (mut header, mut login) = ([0; HEADER_BYTES], None);
+    let mut header = [0; HEADER_BYTES];
+    let mut login = None;
     from.read_exact(&mut header).await?;
     if let Some(length) = parse_claim_header(header) {
         let mut name = vec![0; length];

@@ -98,7 +98,8 @@ impl<B: Backend> Calls<B> {
 
     /// Consumes frames from `bytes` while there is capacity. Returns the number of bytes consumed.
     fn take(self: &Arc<Self>, reader: &mut Reader, bytes: &[u8]) -> usize {
-        let (mut input, now) = (bytes, Instant::now());
+        let mut input = bytes;
+        let now = Instant::now();
         while !input.is_empty() {
             let may_start = {
                 let mut state = self.lock();
@@ -187,7 +188,8 @@ impl<B: Backend> Calls<B> {
 
     async fn start_large(self: Arc<Self>, frame: ReadyFrame) {
         let _held = self.output.holder().hold(frame.body.len());
-        let (executor, access) = (Arc::clone(&self.executor), self.access.clone());
+        let executor = Arc::clone(&self.executor);
+        let access = self.access.clone();
         let body = frame.body.clone();
         let decode = move || {
             if let Some((id, failure)) = rpc_size::refusal(&body)? {
@@ -203,8 +205,13 @@ impl<B: Backend> Calls<B> {
                 self.start(*request, frame, bytes, admitted, false, Instant::now());
             }
             Ok(Decoded::Refused(id, failure)) => {
-                let (started, role, size) = (Instant::now(), Handling::Plain, Size::default());
-                let (bytes, name, writes, overdue) = (0, "txn", false, None);
+                let started = Instant::now();
+                let role = Handling::Plain;
+                let size = Size::default();
+                let bytes = 0;
+                let name = "txn";
+                let writes = false;
+                let overdue = None;
                 let call = Call { id, bytes, name, writes, started, overdue, role, size };
                 self.end(self.enter(call, false), Err(failure));
             }
@@ -224,7 +231,8 @@ impl<B: Backend> Calls<B> {
         has_more: bool,
         started: Instant,
     ) {
-        let (deadline, facts) = (started + timeout, request.request.properties());
+        let deadline = started + timeout;
+        let facts = request.request.properties();
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
         let role = match facts.effect {
             Effect::Write { .. } => Handling::Plain,
@@ -235,9 +243,11 @@ impl<B: Backend> Calls<B> {
             _ if frame.is_repeated => Handling::Repeated,
             _ => Handling::Read(frame.body),
         };
-        let (name, writes, is_poll) =
-            (data::name(&request), facts.writes(), matches!(role, Handling::Poll(..)));
-        let (bytes, size) = (if is_poll { 0 } else { bytes }, Size::default());
+        let name = data::name(&request);
+        let writes = facts.writes();
+        let is_poll = matches!(role, Handling::Poll(..));
+        let bytes = if is_poll { 0 } else { bytes };
+        let size = Size::default();
         let ticket =
             self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
         if is_poll && self.lock().polls > POLLS_MAX {
@@ -273,11 +283,16 @@ impl<B: Backend> Calls<B> {
 
     /// Polls for the next page on the client's behalf, and checks its permissions again.
     fn resume(self: &Arc<Self>, push: Box<Push>) {
-        let (request, started) = (Request::Watch(push.poll.clone()).into(), Instant::now());
-        let (id, next, deadline) = (push.id, push.poll.from, started + push.timeout);
+        let request = Request::Watch(push.poll.clone()).into();
+        let started = Instant::now();
+        let id = push.id;
+        let next = push.poll.from;
+        let deadline = started + push.timeout;
         let is_replaced = self.lock().pushes.is_replaced(&push);
-        let (name, role) = (data::name(&request), Handling::Poll(next, Some(push)));
-        let (overdue, size) = (Some(deadline + GRACE), Size::default());
+        let name = data::name(&request);
+        let role = Handling::Poll(next, Some(push));
+        let overdue = Some(deadline + GRACE);
+        let size = Size::default();
         let call = Call { id, bytes: 0, name, writes: false, started, overdue, role, size };
         let ticket = self.enter(call, false);
         // If the client has sent a newer poll for this watch, end this one with an empty page.
@@ -379,7 +394,8 @@ impl<B: Backend> Calls<B> {
     /// Encodes and returns the next small responses. For a large response, puts a future that
     /// encodes it into `large`, or stops if `large` already holds a future.
     fn next_replies(self: &Arc<Self>, large: &mut Option<BoxFuture<'static, Replies>>) -> Replies {
-        let (mut out, mut pushes) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut pushes = Vec::new();
         while out.len() < OUTPUT_BYTES {
             let mut state = self.lock();
             let may_go = |(call, _): &mut (Box<Call>, _)| large.is_none() || !call.size.is_large();
@@ -417,7 +433,8 @@ impl<B: Backend> Calls<B> {
         mut call: Call,
         result: Result<Response, Failure>,
     ) -> Replies {
-        let (size, holder) = (call.size, self.output.holder());
+        let size = call.size;
+        let holder = self.output.holder();
         let _held = (holder.hold(size.own), holder.reserve(size.shared).await);
         let mut encode = move || {
             let mut out = Vec::with_capacity(RESPONSE_BYTES + size.shared);
@@ -436,7 +453,8 @@ impl<B: Backend> Calls<B> {
 
     /// Runs a deferred request on the channel's task, and completes it.
     async fn finish(self: &Arc<Self>, Deferred { ticket, request, deadline }: Deferred) {
-        let (executor, access) = (&self.executor, &self.access);
+        let executor = &self.executor;
+        let access = &self.access;
         let result = match request.request.properties().scan() {
             Some(_) => executor.run_list(access, &request, deadline, self.output.holder()).await,
             None => executor.finish(access, *request, deadline).await,
@@ -474,12 +492,16 @@ pub(super) async fn serve<B: Backend>(
     greet(executor.backend(), &output).await;
     let mut next_greeting = std::pin::pin!(tokio::time::sleep(GREETING_INTERVAL));
     let state = Mutex::new(State::new(&output));
-    let (wake_task, mailbox) = (Notify::new(), Mailbox::own());
+    let wake_task = Notify::new();
+    let mailbox = Mailbox::own();
     let calls = Calls { executor, access, output: output.clone(), state, wake_task, mailbox };
     let calls = &Arc::new(calls);
-    let (consumer, mut reader) = (Arc::clone(calls), Reader::new(output.holder()));
+    let consumer = Arc::clone(calls);
+    let mut reader = Reader::new(output.holder());
     stdin.divert(move |bytes| consumer.take(&mut reader, bytes));
-    let (mut lists, mut decoding, mut encoding) = (FuturesUnordered::new(), None, None);
+    let mut lists = FuturesUnordered::new();
+    let mut decoding = None;
+    let mut encoding = None;
     let mut gone = std::pin::pin!(calls.output.gone());
     let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
     loop {

@@ -124,7 +124,9 @@ impl Census {
         limits: &BTreeMap<String, Rate>,
     ) -> Census {
         let rates = Rate::by_tenant(limits);
-        let (mut rows, mut more, mut silent) = (BTreeMap::new(), false, Vec::new());
+        let mut rows = BTreeMap::new();
+        let mut more = false;
+        let mut silent = Vec::new();
         // A tenant without leases shows 0 if the leases were counted, and otherwise no value.
         let no_leases = leases.as_ref().map(|_| 0);
         let limit = |tenant: &Tenant| {

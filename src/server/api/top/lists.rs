@@ -82,13 +82,15 @@ pub(super) async fn keys<B: Backend>(
     let found = found.map_err(|error| failure(error, Attempt::Other))?;
     let rows = found.records.into_iter().map(|record| {
         let value = record.value.unwrap_or_default();
-        let (key, revision) = (truncated(&record.key, visible), record.revision);
+        let key = truncated(&record.key, visible);
+        let revision = record.revision;
         let whole_key_base64 =
             (key.as_bytes() != record.key).then(|| BASE64_STANDARD.encode(&record.key));
         let (value, bytes) = (truncated(&value, visible_value), value.len());
         KeyRow { key, value, bytes, revision, whole_key_base64 }
     });
-    let (prefix, revision) = (visible(&prefix), found.revision);
+    let prefix = visible(&prefix);
+    let revision = found.revision;
     Ok(Keys { prefix, revision, more: !found.ended, rows: rows.collect() })
 }
 
@@ -131,7 +133,8 @@ async fn last_changes<B: Backend>(
     newest: u64,
     deadline: Instant,
 ) -> Vec<PastChange> {
-    let (mut changes, mut next) = (Vec::new(), Some(newest));
+    let mut changes = Vec::new();
+    let mut next = Some(newest);
     while changes.len() < KEY_CHANGES_MAX
         && let Some(revision) = next.take()
     {
@@ -166,7 +169,8 @@ pub(super) async fn locks<B: Backend>(
         let message = "this node stores no data, so it cannot list locks";
         Failure::new(Code::NotFound, message, "connect to a learner")
     })?;
-    let (access, prefix) = (access.clone(), prefix.to_vec());
+    let access = access.clone();
+    let prefix = prefix.to_vec();
     let mutex = Arc::clone(&executor.views.scan);
     // Hold the mutex in a separate task, and not in the current future. A `top` session stops
     // polling this future while its client is not reading output. If the future held the mutex
@@ -187,7 +191,9 @@ pub(super) async fn locks<B: Backend>(
 /// Lists the locks and leases under `prefix`. The locks are found through the keys of all leases.
 fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
     // `left` is how many more leases and keys may be examined.
-    let (mut names, mut leases, mut left) = (BTreeSet::new(), Vec::new(), EXAMINED_MAX);
+    let mut names = BTreeSet::new();
+    let mut leases = Vec::new();
+    let mut left = EXAMINED_MAX;
     // The candidates of each lock, with their leases.
     let mut queues: BTreeMap<Vec<u8>, Vec<(Bytes, LeaseId)>> = BTreeMap::new();
     for (lease, keys) in store.leases_with_keys() {

@@ -59,7 +59,8 @@ impl<B: Backend> Source for NodeSource<'_, B> {
         // Collect the statistics in a separate task, because that takes a lock which all views
         // share. This future is suspended whenever the client stops reading output. If it held the
         // lock itself, one slow client could block all other views.
-        let (samples, backend) = (Arc::clone(&executor.samples), executor.backend().clone());
+        let samples = Arc::clone(&executor.samples);
+        let backend = executor.backend().clone();
         let gathered = tokio::spawn(async move { samples.of_cluster(&backend).await }).await;
         let (node, peers) = gathered.map_err(|_| stopping())?;
         let events = executor.samples.recent().all().into_iter();
@@ -75,7 +76,8 @@ impl<B: Backend> Source for NodeSource<'_, B> {
             users: None,
             refused: None,
         };
-        let (prefix, deadline) = (&query.prefix, Instant::now() + LIST_TIMEOUT);
+        let prefix = &query.prefix;
+        let deadline = Instant::now() + LIST_TIMEOUT;
         let filled = match query.tab {
             Tab::Overview => Ok(()),
             Tab::Protocol => {
@@ -160,7 +162,8 @@ pub(super) async fn serve<B: Backend>(
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, Failure> {
-    let (node, views) = (NodeSource { executor, access }, &executor.views);
+    let node = NodeSource { executor, access };
+    let views = &executor.views;
     if format == Format::Json {
         let _gone = send(output, top::json(&node, query).await?.into()).await;
         return Ok(0);

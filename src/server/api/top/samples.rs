@@ -134,7 +134,8 @@ impl Samples {
         if let Some((_, own, peers)) = last.as_ref().filter(|last| last.0.elapsed() < CACHE_TTL) {
             return (own.clone(), peers.clone());
         }
-        let (own, status) = (self.own(backend), backend.status());
+        let own = self.own(backend);
+        let status = backend.status();
         let is_target = |member: &&MemberStatus| {
             member.id != status.id && !member.roles.is_empty() && member.state != PeerState::Down
         };

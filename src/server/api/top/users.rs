@@ -37,7 +37,8 @@ impl<B: Backend> Executor<B> {
         // Run the census in a separate task, because it takes a lock that all clients share. The
         // current future is suspended whenever its client stops reading output. If that future held
         // the lock, one slow client could block all others.
-        let (samples, backend) = (Arc::clone(&self.samples), self.backend().clone());
+        let samples = Arc::clone(&self.samples);
+        let backend = self.backend().clone();
         let gathering = tokio::spawn(async move { shared_census(&samples, &backend).await });
         let late = || Failure::new(Code::Busy, "timed out collecting user statistics", "try again");
         let census = async { gathering.await.ok().flatten().ok_or_else(late) };
@@ -95,7 +96,8 @@ async fn shared_census(samples: &Samples, backend: &impl Backend) -> Option<Arc<
 /// Counts the leases of each tenant. This expensive request is made in the node's own name.
 /// Otherwise, the operator who requests the report would appear in it as the busiest tenant.
 async fn count_leases(backend: &impl Backend) -> Option<Vec<LeaseCount>> {
-    let ((sender, response), deadline) = (oneshot::channel(), Instant::now() + LEASES_TIMEOUT);
+    let (sender, response) = oneshot::channel();
+    let deadline = Instant::now() + LEASES_TIMEOUT;
     let reply = |response| drop(sender.send(response));
     backend.start_request(&Caller::named(""), Request::CountLeases.into(), deadline, reply);
     match tokio::time::timeout(LEASES_TIMEOUT, response).await.ok()?.ok()? {

@@ -279,9 +279,11 @@ mod tests {
         let mut store = Store::new(MemoryEngine::new());
         let mut apply = |operation| {
             let slot = store.applied().next();
-            let (session, sequence) = (SessionId(slot.0.min(2) - 1), slot.0);
+            let session = SessionId(slot.0.min(2) - 1);
+            let sequence = slot.0;
             let principal = "operator".to_owned();
-            let (acknowledged_below, request_id) = (sequence, None);
+            let acknowledged_below = sequence;
+            let request_id = None;
             let command = Command {
                 session,
                 sequence,

@@ -140,7 +140,9 @@ impl ViewOrigin {
         // Walk from the newest view to the oldest, and add up the retained memory in `kept`. `next`
         // is the `replaced` counter of the next newer view. `largest` is the store's largest size
         // so far.
-        let (mut next, mut kept, mut largest) = (self.age.replaced, 0, self.age.memory);
+        let mut next = self.age.replaced;
+        let mut kept = 0;
+        let mut largest = self.age.memory;
         let too_old = registry.held.iter().rposition(|(age, _)| {
             kept += next.saturating_sub(age.replaced).min(age.memory);
             (next, largest) = (age.replaced, largest.max(age.memory));

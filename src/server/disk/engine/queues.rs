@@ -139,11 +139,13 @@ mod tests {
             let most = |at| [1, 0, 0, 0, 0, 0, 0, 1, 3, 3][at];
             (0..length).map(|at: usize| random.random_range(0..=most(at))).collect()
         };
-        let (mut queues, mut model) =
-            (Queues::default(), BTreeMap::<InlineBytes, InlineBytes>::new());
+        let mut queues = Queues::default();
+        let mut model = BTreeMap::<InlineBytes, InlineBytes>::new();
         for step in 0..3000_u32 {
-            let (old, old_model) = (queues.clone(), model.clone());
-            let (changed, queried) = (key(), key());
+            let old = queues.clone();
+            let old_model = model.clone();
+            let changed = key();
+            let queried = key();
             if step % 5 < 2 {
                 assert_eq!(queues.remove(&changed), model.remove(&changed));
             } else {

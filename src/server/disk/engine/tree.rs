@@ -121,7 +121,8 @@ fn split_exactly<T>(items: &mut Vec<T>, at: usize) -> Vec<T> {
 
 impl Clone for TreeNode {
     fn clone(&self) -> TreeNode {
-        let (values, children) = (share(&self.values), share(&self.children));
+        let values = share(&self.values);
+        let children = share(&self.children);
         TreeNode { keys: self.keys.clone(), values, children, rows_below: self.rows_below }
     }
 }
@@ -309,7 +310,8 @@ impl Tree {
 
     /// Returns the number of keys that are less than `key`.
     pub(crate) fn count_before(&self, key: &[u8]) -> usize {
-        let (mut node, mut count) = (&*self.0, 0);
+        let mut node = &*self.0;
+        let mut count = 0;
         while !node.is_leaf() {
             let at = node.child_for(key);
             count += node.children[..at].iter().map(|child| child.rows()).sum::<usize>();
@@ -495,7 +497,8 @@ mod tests {
                     }
                 }
                 assert!(leaves(&tree.0).0 <= 2 + model.len() / 4, "deletions free nodes");
-                let (mut released, from) = (tree.clone(), key(number));
+                let mut released = tree.clone();
+                let from = key(number);
                 released.release_before(&from);
                 assert_equal(&released, &model, Bound::Included(&from), usize::MAX);
                 let kept = released.range(Bound::Unbounded).filter(|row| *row.0.whole() < *from);

@@ -39,7 +39,8 @@ impl<'a> TreeKey<'a> {
 
     /// Calls `inspect` with the contiguous key. This does not allocate for short keys.
     pub(super) fn with_whole<T>(self, inspect: impl FnOnce(&[u8]) -> T) -> T {
-        let (TreeKey(prefix, suffix), mut buffer) = (self, [0; 32]);
+        let TreeKey(prefix, suffix) = self;
+        let mut buffer = [0; 32];
         let Some(key) = buffer.get_mut(..prefix.len() + suffix.len()) else {
             return inspect(&self.whole());
         };
@@ -102,7 +103,8 @@ impl<'a> KeysView<'a> {
         let Some((_, rest)) = key.split_at_checked(prefix.len()).filter(|it| it.0 == prefix) else {
             return Err(if key < prefix { first } else { self.len() });
         };
-        let (wanted, marks) = (head(rest), self.marks.get(first + 1..).unwrap_or_default());
+        let wanted = head(rest);
+        let marks = self.marks.get(first + 1..).unwrap_or_default();
         let mut at = first + marks.partition_point(|mark| head_of(mark) < wanted);
         while self.marks.get(at + 1).is_some_and(|mark| head_of(mark) == wanted) {
             let suffix = self.suffix(at);
@@ -136,7 +138,8 @@ impl TreeKeys {
         // `shared` shrinks to the bytes with which all items start. They become part of the stored
         // prefix.
         let Some(mut shared) = rests.clone().next() else { return TreeKeys::default() };
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for rest in rests.clone() {
             if !rest.starts_with(shared) {
                 shared = &shared[..shared.iter().zip(rest).take_while(|(a, b)| a == b).count()];
@@ -189,10 +192,13 @@ impl TreeKeys {
             return TreeKeys::new(&[], keys.iter().map(|key| &**key));
         }
         let suffix = key.map_or(&[][..], |key| &key[old.prefix().len()..]);
-        let (before, after) = (&old.marks[..=range.start], &old.marks[range.end + 1..]);
+        let before = &old.marks[..=range.start];
+        let after = &old.marks[range.end + 1..];
         // The bytes `from..to` of the old text are replaced with `suffix`, which ends at `end`.
-        let (from, to) = (end_of(&old.marks[range.start]), end_of(&old.marks[range.end]));
-        let (end, added) = (from + suffix.len(), usize::from(key.is_some()));
+        let from = end_of(&old.marks[range.start]);
+        let to = end_of(&old.marks[range.end]);
+        let end = from + suffix.len();
+        let added = usize::from(key.is_some());
         let count = old.len() - range.len() + added;
         TreeKeys::filled(count, end + old.text.len() - to, |marks, text| {
             text[..from].copy_from_slice(&old.text[..from]);

@@ -210,7 +210,8 @@ mod tests {
     #[test]
     fn memory_is_for_the_slots_since_the_last_snapshot() {
         let mut index = SlotIndex::after(Slot(0));
-        let (rounds, slots) = (50, 1_000);
+        let rounds = 50;
+        let slots = 1_000;
         for slot in (1..=rounds * slots).map(Slot) {
             index.apply(&learned(slot.0), |_| 0);
             index.apply(&Record::Chosen(slot), |_| 0);

@@ -203,7 +203,8 @@ pub fn open_with(
     let on_event = Arc::new(on_event);
     let on_read = Arc::clone(&on_event);
     let no_thread = |source| {
-        let (action, path) = ("start a thread for", directory.to_owned());
+        let action = "start a thread for";
+        let path = directory.to_owned();
         LogError::Io { action, path, source }
     };
     let thread = std::thread::Builder::new().name("log-writer".into());
@@ -258,13 +259,15 @@ pub fn open_stepped(
         Writer::new(Arc::clone(&shared), directory, segment, retention, end, settings, files);
     let entries = Entries::new(Arc::clone(&shared), directory, Arc::clone(&storage));
     let scrub = LogScrub::new(Arc::clone(&shared), directory.to_owned(), owner, storage);
-    let (requests, _lock) = (Arc::default(), None);
+    let requests = Arc::default();
+    let _lock = None;
     let log = DiskLog { shared, end, entries, requests, scrub, writer: None, reader: None, _lock };
     Ok((log, writer, recovered))
 }
 
 fn check_name(owner: &LogOwner) -> Result<(), LogError> {
-    let (bytes, bytes_max) = (owner.cluster_name.len(), NAME_BYTES_MAX);
+    let bytes = owner.cluster_name.len();
+    let bytes_max = NAME_BYTES_MAX;
     if bytes > bytes_max {
         return Err(LogError::NameTooLong { bytes, bytes_max });
     }

@@ -116,7 +116,8 @@ impl SharedLog {
             writer_obstacle: None,
             scrub_obstacle: None,
         };
-        let (state, wake) = (Mutex::new(state), Condvar::new());
+        let state = Mutex::new(state);
+        let wake = Condvar::new();
         let (lacks_space, lacks_inodes, expects_truncation, allows_sparse) = Default::default();
         SharedLog {
             state,

@@ -165,7 +165,8 @@ impl Reader {
 
     /// Serves requests and scrubs until the log is closed.
     fn run(&mut self, beat: &Beat, on_event: impl Fn(LogEvent)) {
-        let (clock, mut pace) = (Instant::now(), ReaderPace::default());
+        let clock = Instant::now();
+        let mut pace = ReaderPace::default();
         let mut is_scrubbing = false;
         while self.requests.wait(if is_scrubbing { STEP_PAUSE } else { POLL_INTERVAL }) {
             while self.is_wanted() && !self.requests.state().stopping {

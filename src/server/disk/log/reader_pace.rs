@@ -58,7 +58,8 @@ mod tests {
     #[test]
     fn a_peer_is_throttled_while_clients_write_and_it_still_catches_up() {
         let mut pace = ReaderPace::default();
-        let (mut written, mut now) = (0, Duration::ZERO);
+        let mut written = 0;
+        let mut now = Duration::ZERO;
         let mut after = |millis, bytes| {
             (written, now) = (written + bytes, now + Duration::from_millis(millis));
             pace.should_throttle(written, now)

@@ -166,7 +166,8 @@ fn leftover(directory: &Path, number: u64, storage: &dyn Storage) -> SegmentFile
 
 impl Replayed {
     fn new() -> Replayed {
-        let (recovered, index) = (Recovered::default(), SlotIndex::after(Slot(0)));
+        let recovered = Recovered::default();
+        let index = SlotIndex::after(Slot(0));
         Replayed { recovered, index, retention: Retention::default(), last: None }
     }
 

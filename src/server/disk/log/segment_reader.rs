@@ -109,7 +109,8 @@ impl SegmentReader {
             HeaderError::Name => damaged("the header's cluster name is not readable"),
         })?;
         if header.owner != *owner && !planted!(OwnerIgnored) {
-            let (found, wanted) = (header.owner, owner.clone());
+            let found = header.owner;
+            let wanted = owner.clone();
             return Err(LogError::Foreign { path, found, wanted });
         }
         if header.number != number {
@@ -119,7 +120,8 @@ impl SegmentReader {
             return Err(damaged("the file's length does not match its header"));
         }
         let ahead = usize::try_from(bytes).map_or(READ_AHEAD_BYTES, |b| b.min(READ_AHEAD_BYTES));
-        let (offset, position) = (HEADER_BYTES as u64, header.first);
+        let offset = HEADER_BYTES as u64;
+        let position = header.first;
         let input = BufReader::with_capacity(ahead, Sequential { file, bytes, at: offset });
         let horizon = sparse::first_horizon(&header, offset);
         Ok(SegmentReader {
@@ -164,7 +166,8 @@ impl SegmentReader {
         if space < BLOCK_HEADER_BYTES as u64 {
             return Ok(None);
         }
-        let (seed, offset) = (self.header.seed, self.offset);
+        let seed = self.header.seed;
+        let offset = self.offset;
         let mut start = [0; BLOCK_HEADER_BYTES];
         self.fill(&mut start)?;
         // In an earlier segment, the pattern marks the end. In the last segment, a torn block may
@@ -195,7 +198,8 @@ impl SegmentReader {
         }
         // These bytes are either a partly written mark or a torn block header. To tell which, check
         // the bytes after them: only a mark is followed by a valid block header.
-        let (mut next, next_at) = ([0; BLOCK_HEADER_BYTES], self.offset + MARK_BYTES as u64);
+        let mut next = [0; BLOCK_HEADER_BYTES];
+        let next_at = self.offset + MARK_BYTES as u64;
         let failed = |source| LogError::Io { action: "read", path: self.path.clone(), source };
         self.input.get_ref().file.read(&mut next, next_at).map_err(failed)?;
         Ok(BlockHeader::decode(&next, self.header.seed, next_at).is_some())
@@ -207,8 +211,9 @@ impl SegmentReader {
         start: [u8; BLOCK_HEADER_BYTES],
         may_be_torn: bool,
     ) -> Result<Option<Block>, LogError> {
-        let (seed, offset, space) =
-            (self.header.seed, self.offset, self.header.bytes - self.offset);
+        let seed = self.header.seed;
+        let offset = self.offset;
+        let space = self.header.bytes - self.offset;
         let Some(header) = BlockHeader::decode(&start, seed, offset) else {
             return self.end(may_be_torn, "the block's header does not match its checksum");
         };
@@ -268,7 +273,8 @@ impl SegmentReader {
             path: self.path.clone(),
             source,
         })?;
-        let (seed, offset) = (self.header.seed, self.offset);
+        let seed = self.header.seed;
+        let offset = self.offset;
         let tail = match self.header.is_sparse {
             false => classify_tail(seed, offset, &tail),
             // The previous block ends at `offset`, so close to the horizon that it needed a mark.

@@ -105,7 +105,8 @@ impl Preparation {
 /// write to trigger the retry, because a node with a full disk rejects new data.
 fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
-    let (shared, directory) = (Arc::clone(shared), writer.directory().to_owned());
+    let shared = Arc::clone(shared);
+    let directory = writer.directory().to_owned();
     let (cancel, needed) = sync_channel::<()>(0);
     let work = move || {
         loop {
@@ -126,7 +127,8 @@ fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
 /// Starts deleting obsolete segments, if there are any.
 #[expect(clippy::disallowed_methods, reason = "sleeps to leave disk bandwidth for the writer")]
 fn delete(shared: &Arc<SharedLog>, writer: &mut Writer) -> Option<JoinHandle<()>> {
-    let (mut removal, shared) = (writer.removal()?, Arc::clone(shared));
+    let mut removal = writer.removal()?;
+    let shared = Arc::clone(shared);
     let delete = move || {
         let mut pause = OBSTACLE_PAUSE_MIN;
         while !shared.is_stopping() {

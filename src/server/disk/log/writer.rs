@@ -176,8 +176,8 @@ impl Writer {
 
     /// Stores the range of the log that is durable and still needed in `shared`, for the scrubber.
     fn publish_extent(&mut self) {
-        let (first_segment, last_segment) =
-            (self.retention.first_needed(), self.segment.header.number);
+        let first_segment = self.retention.first_needed();
+        let last_segment = self.segment.header.number;
         let known = self.extent.filter(|it| it.last_segment == last_segment);
         let open_file = known.map_or_else(|| self.segment.file.identity(), |it| it.open_file);
         let extent = Extent { first_segment, last_segment, end: self.segment.offset, open_file };
@@ -220,7 +220,8 @@ impl Writer {
     /// records. The decision is based on the average record size in the current segment.
     fn wants_sparse(&self) -> bool {
         let Segment { header, offset, .. } = &self.segment;
-        let (records, bytes) = (self.position.0 - header.first.0, offset - HEADER_BYTES as u64);
+        let records = self.position.0 - header.first.0;
+        let bytes = offset - HEADER_BYTES as u64;
         self.shared.allows_sparse_segments() && sparse::is_worthwhile(records, bytes, header.bytes)
     }
 
@@ -314,8 +315,10 @@ impl Writer {
         if self.spare.is_some() || is_early {
             return None;
         }
-        let (directory, storage) = (self.directory.clone(), self.storage.clone());
-        let (bytes, shared) = (self.settings.segment_bytes, Arc::clone(&self.shared));
+        let directory = self.directory.clone();
+        let storage = self.storage.clone();
+        let bytes = self.settings.segment_bytes;
+        let shared = Arc::clone(&self.shared);
         let is_sparse = self.wants_sparse();
         Some(move || {
             let made = Spare::make(&directory, bytes, is_sparse, &*storage);
@@ -423,7 +426,8 @@ impl Writer {
 
     fn sync_block(&mut self) -> Result<Step, Failure> {
         self.sync()?;
-        let (offset, block_bytes) = (self.block_offset(), self.block.bytes().len() as u64);
+        let offset = self.block_offset();
+        let block_bytes = self.block.bytes().len() as u64;
         let metrics = &self.shared.metrics;
         metrics.written_bytes.inc_by(block_bytes);
         metrics.records.inc_by(self.written.len() as u64);

@@ -168,7 +168,9 @@ impl Encoder {
             point: head.point,
             counted: head.counted,
         };
-        let (next, totals, part) = (Next::Head, Totals::default(), Vec::new());
+        let next = Next::Head;
+        let totals = Totals::default();
+        let part = Vec::new();
         let rows = rows.into_spaces();
         Encoder { head, rows, history, taken: None, next, totals, part, block_bytes }
     }
@@ -247,7 +249,8 @@ impl Encoder {
     /// Encodes the next block of history. If no history remains, encodes the final blocks.
     fn add_history(&mut self, first: usize) {
         let Encoder { history, totals, part, block_bytes, .. } = self;
-        let (begin, mut next) = (begin_block(HISTORY, part), first);
+        let begin = begin_block(HISTORY, part);
+        let mut next = first;
         // A block gets at least one row, however small `block_bytes` is.
         while next == first || part.len() < *block_bytes {
             let row = part.len() + ROW_LENGTH_BYTES;

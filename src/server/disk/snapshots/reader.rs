@@ -242,7 +242,8 @@ impl SnapshotReader {
         if !self.is_complete {
             return Err(self.damaged(self.offset, "the file is truncated"));
         }
-        let (path, offset) = (self.path, self.offset);
+        let path = self.path;
+        let offset = self.offset;
         let damaged = |why: &str| SnapshotError::Corrupt { path, offset, why: why.to_owned() };
         let Some(head) = self.head else { return Err(damaged("the file has no header")) };
         let FileHead { cluster, time, cluster_version, has_store, point, counted } = head;
@@ -265,7 +266,8 @@ impl SnapshotReader {
 
     fn fill(&self, buffer: &mut [u8], offset: u64) -> Result<(), SnapshotError> {
         let failed = |source| {
-            let (action, path) = ("read", self.path.clone());
+            let action = "read";
+            let path = self.path.clone();
             SnapshotError::Io { action, path, source }
         };
         self.file.read(buffer, offset).map_err(failed)
@@ -340,7 +342,8 @@ impl SnapshotReader {
             }
         }
         if !Build::own().runs(head.cluster_version) {
-            let (found, runs) = (head.cluster_version, Build::own().cluster_versions);
+            let found = head.cluster_version;
+            let runs = Build::own().cluster_versions;
             return Err(SnapshotError::ClusterVersion { path: path(), found, runs });
         }
         self.head = Some(head);
@@ -379,7 +382,8 @@ impl SnapshotReader {
     }
 
     fn take_history(&mut self, at: u64, rows: &[u8]) -> Result<(), SnapshotError> {
-        let (mut left, is_kept) = (rows, self.purpose == Purpose::Load);
+        let mut left = rows;
+        let is_kept = self.purpose == Purpose::Load;
         while !left.is_empty() {
             let history = self.history.get_or_insert_default();
             let taken = split_first(left).filter(|(row, _)| history.add(row, is_kept).is_some());
@@ -430,7 +434,8 @@ pub fn lacks_rows(start: &[u8]) -> bool {
 
 /// Adds the rows of a verified block to the engine.
 fn load(rows: &mut MemoryEngine, (space, block): &(Space, Vec<u8>)) {
-    let (mut left, mut found) = (&block[1..], Vec::new());
+    let mut left = &block[1..];
+    let mut found = Vec::new();
     while let Some((row, rest)) = split_first(left) {
         found.extend(split_first(row));
         left = rest;

@@ -88,8 +88,12 @@ impl SnapshotSender {
     pub(crate) fn add(&mut self, slot: Slot, bytes: u64) {
         self.held.retain(|held| held.slot != slot);
         let position = self.held.partition_point(|held| held.slot < slot);
-        let (readers, state) = (BTreeSet::new(), FileState::Valid);
-        let (file, last_read, is_scrubbed, is_gone) = (None, None, false, false);
+        let readers = BTreeSet::new();
+        let state = FileState::Valid;
+        let file = None;
+        let last_read = None;
+        let is_scrubbed = false;
+        let is_gone = false;
         let held =
             ServedSnapshot { slot, bytes, file, last_read, readers, state, is_scrubbed, is_gone };
         self.held.insert(position, held);
@@ -253,7 +257,8 @@ impl ServedSnapshot {
         let mut reader = match reader {
             Some(reader) => reader,
             None => {
-                let (path, file) = (folder.path(self.slot), folder.open(self.slot)?.0);
+                let path = folder.path(self.slot);
+                let file = folder.open(self.slot)?.0;
                 file.drop_cache();
                 let expected = Some((folder.cluster, self.slot));
                 Box::new(SnapshotReader::new(path, file, self.bytes, Purpose::Check, expected))

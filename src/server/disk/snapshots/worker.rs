@@ -239,8 +239,12 @@ impl SnapshotWorker {
         folder.remove_unfinished(WRITTEN);
         folder.remove_unfinished(RECEIVED);
         let held = SnapshotSender::new(folder.clone())?;
-        let (writing, failed, receiving, received) = (None, None, None, None);
-        let (task, part_bytes) = (0, PIECE_BYTES);
+        let writing = None;
+        let failed = None;
+        let receiving = None;
+        let received = None;
+        let task = 0;
+        let part_bytes = PIECE_BYTES;
         Ok(SnapshotWorker {
             requests,
             folder,
@@ -426,7 +430,9 @@ impl SnapshotWorker {
             }
             Ok(true) => {
                 let Writing { encoder, bytes, begun, .. } = &writing;
-                let (digest, bytes, took) = (encoder.digest(), *bytes, now.saturating_sub(*begun));
+                let digest = encoder.digest();
+                let bytes = *bytes;
+                let took = now.saturating_sub(*begun);
                 self.sender.add(slot, bytes);
                 Some(SnapshotEvent::Taken { slot, digest, bytes, took })
             }

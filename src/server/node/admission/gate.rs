@@ -124,7 +124,8 @@ impl Gate {
         if let (Request::RevokeLease(id), Some(store)) = (request, store) {
             return store.may_renew(*id, caller.requester()) == Some(true);
         }
-        let (mut is_release, connection) = (request.is_release(), caller.connection());
+        let mut is_release = request.is_release();
+        let connection = caller.connection();
         request.parts(&mut |part| {
             if let (Part::Writes(KeyRange::Key(key)), true) = (part, is_release) {
                 let earlier = self.held.range((connection, 0)..=(connection, u64::MAX));

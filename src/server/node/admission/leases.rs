@@ -44,7 +44,8 @@ const EXEMPT_BYTES_MIN: u64 = 16 << 10;
 /// Returns whether leases that use `held` bytes would be over their limit after growing by `added`
 /// bytes. `bytes` and `limit` are the size and the memory limit of the store.
 fn exceeds(held: u64, added: u64, factor: u64, (bytes, limit): (u64, u64)) -> bool {
-    let (held, bytes) = (held + added, bytes + added);
+    let held = held + added;
+    let bytes = bytes + added;
     is_nearly_full(bytes, limit)
         && held > EXEMPT_BYTES_MIN.max(limit / EXEMPT_DIVISOR)
         && held / factor >= limit.saturating_sub(bytes)
@@ -70,7 +71,8 @@ pub(super) fn new_leases(request: &Request, store: Option<&Store<MemoryEngine>>)
     if matches!(request, Request::Import(_)) {
         return 0;
     }
-    let (mut count, mut last_key) = (0, None);
+    let mut count = 0;
+    let mut last_key = None;
     request.parts(&mut |part| match part {
         Part::Adds(key, _) => last_key = Some(key),
         Part::Grants(_) => {
@@ -114,7 +116,8 @@ impl Admission {
         // A request may create several leases. It is enough to check the last one, with the memory
         // of the others counted as already used.
         let earlier = earlier * (LEASE_MEMORY + holders::memory_of(client));
-        let (tenant, memory) = (client.tenant(), (fullest.bytes, fullest.bytes_max));
+        let tenant = client.tenant();
+        let memory = (fullest.bytes, fullest.bytes_max);
         let usage =
             store.map_or(TableUsage::alone(0), |store| store.lease_shares.usage_of(&tenant));
         // Returns who would be over the limit, if anyone: the tenant, or its certificate as a

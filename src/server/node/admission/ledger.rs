@@ -145,7 +145,8 @@ impl Ledger {
     /// certificate as a whole. Ids that the ledger does not attribute to a sidecar user belong to
     /// the tenant that has this certificate and no user.
     pub(crate) fn ids(&self, tenant: &Tenant, store: &Store<MemoryEngine>) -> TableUsage {
-        let (recorded, all) = (self.ids.usage(tenant), store.request_ids_of(&tenant.certificate));
+        let recorded = self.ids.usage(tenant);
+        let all = store.request_ids_of(&tenant.certificate);
         let own = match tenant.user {
             Some(_) => recorded.own.min(all),
             None => all.saturating_sub(recorded.of_certificate),

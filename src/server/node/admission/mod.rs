@@ -192,7 +192,8 @@ impl Shortage {
 /// Returns an upper bound on the memory that a request adds. If `store` is `None`, assumes that all
 /// keys are new.
 fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngine>>) -> u64 {
-    let (mut bytes, mut last_key) = (0, None);
+    let mut bytes = 0;
+    let mut last_key = None;
     // The memory for attaching a key to a lease. It is 0 if the key already has a lease.
     let attached = |key: Option<&[u8]>| {
         let key = key.filter(|key| store.is_none_or(|store| !store.has_lease(key)));
@@ -291,7 +292,8 @@ impl Admission {
         self.has_disk = has_disk;
         self.tick_tenants(node, &network.peers);
         let (store_bytes, store_bytes_max) = self.store(node).unwrap_or_default();
-        let (space, now) = (MemberSpace { store_bytes, store_bytes_max, has_disk }, node.now());
+        let space = MemberSpace { store_bytes, store_bytes_max, has_disk };
+        let now = node.now();
         let is_due = self.reported.is_none_or(|(reported, when)| {
             now.saturating_sub(when) >= REPORT_INTERVAL || differs(&reported, &space)
         });
@@ -323,7 +325,8 @@ impl Admission {
         peers: &PeerTable,
     ) -> Result<u64, RequestError> {
         let Some(request) = write.operation.request() else { return Ok(0) };
-        let (caller, store) = (&write.caller, node.applied.store());
+        let caller = &write.caller;
+        let store = node.applied.store();
         let is_retry =
             || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
         let growth =
@@ -340,7 +343,8 @@ impl Admission {
         if write.request_id.is_some()
             && let Some(fullest) = self.fullest(node, peers)
         {
-            let (budget, pending) = (IdBudget::new(store, fullest.bytes_max), waiting.writes.len());
+            let budget = IdBudget::new(store, fullest.bytes_max);
+            let pending = waiting.writes.len();
             if (budget.is_short(pending) || store.is_short_of_sessions())
                 && let Some(id) = write.scoped_id()
             {
@@ -381,7 +385,8 @@ impl Admission {
             return Ok(0);
         }
         let refused = |shortage: Shortage| {
-            let (what, next) = (shortage.describe(node), shortage.hint());
+            let what = shortage.describe(node);
+            let next = shortage.hint();
             let leases = node.applied.store().and_then(|store| shortage.lease_hint(store));
             let next = format!("{next}{}", leases.unwrap_or_default());
             Err(RequestError::no_space(&what, &next))
@@ -453,7 +458,9 @@ impl Admission {
             let lacks = |id| budget.exhausted((&tenant, request, id), 0, &self.ledger);
             if let Some(resource) = proposal.request_id.as_deref().and_then(lacks) {
                 Activity::of(&tenant).refused(resource);
-                let (requester, request_id, operation) = (None, None, Operation::RefuseId);
+                let requester = None;
+                let request_id = None;
+                let operation = Operation::RefuseId;
                 let refusal = Command { requester, request_id, operation, ..proposal };
                 // Keep the deadline, so that the leader drops the refusal once it is too late.
                 *command = encode_command(&refusal, split_time_left(command).0);

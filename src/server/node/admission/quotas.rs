@@ -188,8 +188,8 @@ impl Quotas {
         (all, new): (u64, u64),
         store: &Store<MemoryEngine>,
     ) -> Result<(), RequestError> {
-        let (Quota { bytes_max, reserved, keys }, prefix) =
-            (&self.quotas[at], self.prefixes.get(at));
+        let Quota { bytes_max, reserved, keys } = &self.quotas[at];
+        let prefix = self.prefixes.get(at);
         let fits = |bytes: u64| {
             bytes <= *bytes_max || bytes - self.counted_twice(prefix, store) <= *bytes_max
         };

@@ -75,7 +75,8 @@ impl Rates {
         if !matches!(request, Request::Txn { txn, .. } if txn.is_permission_check()) {
             request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));
         }
-        let (writes, bytes) = (keys.max(1) + work / WORK_PER_WRITE, request.bytes() as u64);
+        let writes = keys.max(1) + work / WORK_PER_WRITE;
+        let bytes = request.bytes() as u64;
         let time = |amount: u64, rate: Option<u64>| {
             Duration::from_nanos(rate.map_or(0, |rate| amount.saturating_mul(1_000_000_000) / rate))
         };

@@ -37,7 +37,9 @@ fn contender(request: &Request) -> Option<&[u8]> {
     if let Request::Contend { contender, .. } = request {
         return Some(contender.key());
     }
-    let (mut added, mut key, mut lease) = (0, None, None);
+    let mut added = 0;
+    let mut key = None;
+    let mut lease = None;
     request.parts(&mut |part| match part {
         Part::Adds(it, _) => (added, key) = (added + 1, Some(it)),
         Part::UsesLease(id) => lease = Some(id),
@@ -122,8 +124,8 @@ impl Admission {
                 // Record the lease separately, because the lease can outlive the key.
                 let grant =
                     Request::GrantLease { id: None, ttl_seconds: *ttl_seconds, note: note.clone() };
-                let (row, of_lease) =
-                    (LockRow::Lease(contender.lease()), growth(&grant, client, None));
+                let row = LockRow::Lease(contender.lease());
+                let of_lease = growth(&grant, client, None);
                 self.ledger.record_lock(client.tenant(), row, of_lease, now);
                 bytes = bytes.saturating_sub(of_lease);
             }
@@ -193,7 +195,8 @@ impl Admission {
             self.quotas.reserve(&job.query.request, job.deadline);
             return Ok(());
         }
-        let (request, caller) = (&job.query.request, &job.caller);
+        let request = &job.query.request;
+        let caller = &job.caller;
         if depends_on_tenant(request) {
             let checked = self.check_data(request, caller.requester(), 0, node, peers);
             checked.map_err(|refusal| record(caller, refusal))?;

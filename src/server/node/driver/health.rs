@@ -43,8 +43,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             status.stop_serving();
         }
         self.report_rollback(&mut status);
-        let (durable, autopilot) = (self.log.durable_slot(), self.autopilot.status(self.now()));
-        let (unready, placement) = (self.readiness.unready(), self.reasons.report.clone());
+        let durable = self.log.durable_slot();
+        let autopilot = self.autopilot.status(self.now());
+        let unready = self.readiness.unready();
+        let placement = self.reasons.report.clone();
         let is_current = status.leader.is_some() && unready.is_none() && !self.node.lacks_entries();
         let time = if is_current { self.proposals.arrivals.latest() } else { None };
         NodeStatus { durable, autopilot, unready, placement, time, ..status }

@@ -136,7 +136,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub fn new(parts: Parts<L, P, W>) -> Result<Driver<L, P, W>, RebuildError> {
         let Parts { id, cluster, mut log, recovered, peers, world, bounds, metrics, .. } = parts;
         let Parts { judge, snapshots, loaded, snapshot_after, .. } = parts;
-        let (chosen, end, memory) = (recovered.chosen, recovered.end, Memory::new(&recovered));
+        let chosen = recovered.chosen;
+        let end = recovered.end;
+        let memory = Memory::new(&recovered);
         // Ignore a snapshot that is ahead of the log. The previous process may have saved the
         // snapshot, and exited before recording it in the log.
         let loaded = loaded.filter(|loaded| loaded.head.point.slot <= chosen);
@@ -150,7 +152,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if let Some(due) = node.applied.take_due_snapshot() {
             snapshots.take(due, &node);
         }
-        let (members, removal) = (Members::new(&node, removed), Removal::at_start(&node));
+        let members = Members::new(&node, removed);
+        let removal = Removal::at_start(&node);
         let upstream = Upstream::new(node.random());
         let proposals = ProposalQueue::new(node_principal(id, &cluster), node.random());
         let autopilot = Autopilot::new(metrics.autopilot.clone());

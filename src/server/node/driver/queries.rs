@@ -127,7 +127,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Updates the metrics for the history, watches, leases and quotas.
     pub(crate) fn measure(&self, metrics: &CoordinationMetrics) {
         let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
-        let (budget, now) = (self.history_budget(), self.node.time());
+        let budget = self.history_budget();
+        let now = self.node.time();
         let of_budget =
             |number: &dyn Fn(&HistoryBudget<'_>) -> u64| count(budget.as_ref().map_or(0, number));
         metrics.history_bytes.set(of_budget(&|budget| budget.bytes()));

@@ -48,7 +48,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// After the store has spent a long time on one expensive write, holds back further expensive
     /// writes for a while.
     pub(super) fn update_cooldown(&mut self) {
-        let (is_paused, now) = (self.node.applied.is_paused(), self.now());
+        let is_paused = self.node.applied.is_paused();
+        let now = self.now();
         let in_cooldown = self.cooldown.update(is_paused, now, || self.node.random());
         self.proposals.requests.set_cooldown(in_cooldown);
     }
@@ -119,11 +120,13 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
                     .to_owned(),
             )));
         } else {
-            let (waiting, peers) = (&self.proposals.requests, &self.network.peers);
+            let waiting = &self.proposals.requests;
+            let peers = &self.network.peers;
             match self.admission.check(&write, waiting, &self.node, peers) {
                 Ok(growth) => {
                     let demand = Demand::of(&write.operation, growth, &self.node);
-                    let (quotas, before) = (&mut self.admission.quotas, waiting.writes.len());
+                    let quotas = &mut self.admission.quotas;
+                    let before = waiting.writes.len();
                     let reserved = if quotas.has_reservations() {
                         write.operation.request().cloned()
                     } else {

@@ -34,7 +34,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// currently achieves.
     pub(crate) fn own_rate(&self, receiving_rate: u64) -> Option<u64> {
         let Evidence { node, network, lag, service, .. } = self;
-        let (replica, now) = (node.replica().filter(|it| it.is_leading())?, node.now());
+        let replica = node.replica().filter(|it| it.is_leading())?;
+        let now = node.now();
         let governing = replica.governing();
         let needed = governing.quorums().phase2();
         // A node normally has a `link_rate` only while its requests or the leader's links are slow.

@@ -118,7 +118,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// times of the other acceptors. Always returns `None` if this node is neither an acceptor nor
     /// a proposer, because it then does not receive the sync times to compare.
     pub(crate) fn slow_sync(&self, id: NodeId) -> Option<u64> {
-        let (millis, newest) = (self.condition(id)?.sync_millis?, self.node.newest()?);
+        let millis = self.condition(id)?.sync_millis?;
+        let newest = self.node.newest()?;
         let roles = newest.member(self.node.id())?.roles;
         let sync = |peer| self.condition(peer).and_then(|it| it.sync_millis);
         let Evidence { node, network, .. } = self;
@@ -221,7 +222,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             StalledLane::Consensus => ("consensus", "although it is connected"),
         };
         let seconds = stalled.as_secs();
-        let (from, to) = (self.node.name(self.node.id()), self.node.name(peer));
+        let from = self.node.name(self.node.id());
+        let to = self.node.name(peer);
         let why = format!(
             "the {lane} lane from {from} to {to} has delivered nothing for {seconds} s, \
              {evidence}: {LARGE_PACKETS_LOST}"

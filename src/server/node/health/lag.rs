@@ -127,7 +127,8 @@ impl Lag {
 
     /// Describes this node's lag for the status, or returns `None` if it is not lagging.
     pub(crate) fn of_this_node(&self, node: &Node<impl World>) -> Option<String> {
-        let (seconds, newest) = (self.own(node)?.as_secs(), self.samples.back()?.slot);
+        let seconds = self.own(node)?.as_secs();
+        let newest = self.samples.back()?.slot;
         let at = position(node, node.replica()?.status().chosen);
         Some(format!("{seconds} s: it is at slot {at} of {newest}"))
     }
@@ -136,9 +137,11 @@ impl Lag {
     /// positions.
     pub(crate) fn of_peer(&self, peer: NodeId, node: &Node<impl World>) -> Option<String> {
         let replica = node.replica().filter(|it| it.is_leading() && !planted!(LagUnreported))?;
-        let (at, newest) = (replica.position_of(peer)?, replica.status().chosen);
+        let at = replica.position_of(peer)?;
+        let newest = replica.status().chosen;
         let age = Some(self.age(at, node.now())).filter(|age| *age >= LAGS_AFTER)?;
-        let (seconds, bytes) = (age.as_secs(), mebibytes(self.bytes_after(at)));
+        let seconds = age.as_secs();
+        let bytes = mebibytes(self.bytes_after(at));
         Some(format!("{seconds} s and {bytes}: it is at slot {at} of {newest}"))
     }
 }

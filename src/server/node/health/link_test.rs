@@ -82,7 +82,8 @@ impl LinkTest {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) -> Option<u64> {
-        let (replica, now) = (node.replica()?, node.now());
+        let replica = node.replica()?;
+        let now = node.now();
         self.has_slow_links |= replica.recently_stepped_down();
         let leader = replica.status().leader?;
         if leader == node.id() {
@@ -150,7 +151,8 @@ impl LinkTest {
                     .bulk_lane(*peer)
                     .is_some_and(|lane| lane.receipts > *before && !lane.is_waiting)
         };
-        let (bytes, took) = (*bytes, node.now().saturating_sub(*began).max(TICK));
+        let bytes = *bytes;
+        let took = node.now().saturating_sub(*began).max(TICK);
         self.was_long = bytes == BULK_BYTES && took >= LONG_ROUND;
         if peers.iter().filter(has_confirmed).count() < *needed {
             self.round.take_if(|_| took >= ROUND_MAX);

@@ -63,7 +63,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let needed = cluster.leader.map_or(cluster.election_quorum(), |_| cluster.phase2);
         let has_quorum = reachable >= needed
             || cluster.acceptors_reached_by(own, Estimate::Optimistic) >= needed;
-        let (nodes, configured) = (cluster.margin(), cluster.configured_margin());
+        let nodes = cluster.margin();
+        let configured = cluster.configured_margin();
         let margin = MarginReport { nodes, configured, has_quorum, faults };
         let is_shown = |fault: &&MemberFault| match fault.cause {
             Cause::LogDamaged => true,
@@ -86,7 +87,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         if member.state != PeerState::Up {
             return vec![Cause::Unreachable];
         }
-        let (id, mut causes) = (member.id, Vec::new());
+        let id = member.id;
+        let mut causes = Vec::new();
         let (disk, lacks_store) = if id == self.node.id() {
             (Some(status.disk), self.node.lacks_store())
         } else {

@@ -82,7 +82,9 @@ impl OwnCondition {
         if now < self.checked_at + CHECK_INTERVAL {
             return;
         }
-        let (status, sync, lags_by) = (replica.status(), self.vitals.sync(now), lag.own(node));
+        let status = replica.status();
+        let sync = self.vitals.sync(now);
+        let lags_by = lag.own(node);
         let millis = |time: Duration| time.as_millis() as u64;
         let is_slow = service.is_slow(now);
         let condition = Condition {

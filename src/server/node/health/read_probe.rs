@@ -102,7 +102,8 @@ impl ReadProbe {
         if node.applied.store().is_some() {
             return requests.push_probe(Read { deadline, reply: self.reply() });
         }
-        let (token, reply) = (FIRST_TOKEN + self.attempts, self.reply());
+        let token = FIRST_TOKEN + self.attempts;
+        let reply = self.reply();
         let query = Query::Get { key: Bytes::from_static(PROBE_KEY) };
         upstream.look_up(Lookup { token, linearizable: true, page: 0, query, deadline, reply });
     }

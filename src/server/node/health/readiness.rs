@@ -184,7 +184,8 @@ impl Readiness {
 ///   better leader.
 fn waits_for_load(node: &Node<impl World>, network: &Network<impl Peers>) -> bool {
     let Some(replica) = node.replica() else { return false };
-    let (leader, has_store) = (replica.status().leader, node.applied.store().is_some());
+    let leader = replica.status().leader;
+    let has_store = node.applied.store().is_some();
     let explains = |(id, it): (_, &Condition)| {
         (it.has_moving_batches && Some(id) == leader) || (it.applies_large_slot && !has_store)
     };
@@ -219,7 +220,8 @@ mod tests {
 
     /// Returns the readiness after each of 20 seconds, with one slot chosen per second.
     fn results(reached_at: impl Fn(u64) -> u64) -> Vec<Option<Unready>> {
-        let (mut readiness, mut lag) = (Readiness::new(), Lag::default());
+        let mut readiness = Readiness::new();
+        let mut lag = Lag::default();
         let after = |second| {
             let now = Duration::from_secs(second);
             lag.record(now, Slot(100 + second));

@@ -80,7 +80,8 @@ impl Series {
     /// its start time, and so still fails after `FAILS_AFTER`. Otherwise a cluster whose leader
     /// keeps changing would appear healthy.
     pub(super) fn change_leader(&mut self, now: Duration) {
-        let (started, leader_changed) = (self.started, self.started.map(|_| now));
+        let started = self.started;
+        let leader_changed = self.started.map(|_| now);
         *self = Series { started, leader_changed, last: self.last, ..Series::default() };
     }
 
@@ -128,7 +129,8 @@ mod tests {
     fn every_sequence_of_seven_probes_follows_the_rule() {
         let kinds = [('f', BOUND / 2), ('s', BOUND), ('x', FAILS_AFTER)];
         for number in 0..3_usize.pow(7) {
-            let (mut series, mut now) = (Series::default(), Duration::ZERO);
+            let mut series = Series::default();
+            let mut now = Duration::ZERO;
             let mut history = String::new();
             for (letter, took) in (0..7).map(|digit| kinds[number / 3_usize.pow(digit) % 3]) {
                 history.push(letter);

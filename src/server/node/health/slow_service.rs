@@ -71,8 +71,10 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// lists them.
     fn likely_cause(&self) -> Option<(String, String)> {
         let Evidence { node, network, service, .. } = self;
-        let (replica, step) = (node.replica()?, service.slow_after / STEPS_PER_REQUEST);
-        let (leader, governing) = (replica.status().leader?, replica.governing());
+        let replica = node.replica()?;
+        let step = service.slow_after / STEPS_PER_REQUEST;
+        let leader = replica.status().leader?;
+        let governing = replica.governing();
         let name = node.name(leader);
         let sync = |id| self.condition(id).and_then(|it| it.sync_millis).unwrap_or(0);
         let mut syncs: Vec<u64> = governing.acceptors().map(sync).collect();

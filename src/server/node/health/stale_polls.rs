@@ -96,7 +96,8 @@ mod tests {
 
     /// Polls twice a second from the half-second `first` on. Returns when the polls are refused.
     fn refusals(first: u32, is_stale: impl Fn(u32) -> bool) -> Vec<u32> {
-        let (mut polls, tenant) = (StalePolls::default(), Tenant::default());
+        let mut polls = StalePolls::default();
+        let tenant = Tenant::default();
         let is_refused = |step: &u32| {
             let now = Duration::from_millis(500) * *step;
             polls.update(is_stale(*step), now);

@@ -100,7 +100,8 @@ mod tests {
     use super::*;
 
     fn shortage(gaps: impl IntoIterator<Item = u64>) -> Option<u8> {
-        let (mut vitals, mut now) = (Vitals::default(), Duration::ZERO);
+        let mut vitals = Vitals::default();
+        let mut now = Duration::ZERO;
         for gap in gaps {
             now += Duration::from_millis(gap);
             vitals.tick(now, || 0);
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn one_slow_sync_is_not_usual_and_old_ones_are_forgotten() {
-        let (mut vitals, slow) = (Vitals::default(), Duration::from_millis(900));
+        let mut vitals = Vitals::default();
+        let slow = Duration::from_millis(900);
         let usual = [1, 2, 3].map(|_| {
             vitals.synced(slow, Duration::ZERO);
             vitals.sync(Duration::ZERO)

@@ -76,7 +76,8 @@ pub(super) fn unreached(
     // their own address. It tests that address only if some node's address changes.
     let any_moves = next.participants().any(moves);
     let see = |id: NodeId| {
-        let (member, dialled) = (next.member(id)?, network.dialled_by(id));
+        let member = next.member(id)?;
+        let dialled = network.dialled_by(id);
         let peer = PeerAddress { id, name: member.name.clone(), address: member.address.clone() };
         // A dial-out node counts as present anyway, so its address is tested only if it changes.
         let reach = if dialled.is_some() && !moves(id) {
@@ -153,7 +154,8 @@ fn unlinked(seen: &[LiveMember<'_>], needs: &[Need<'_>], when: &str) -> Option<F
     let (proposer, (what, _, has)) = *lacking.first()?;
     let location = |it: &LiveMember<'_>| format!("{} at {}", it.member.name, it.member.address);
     let apart = seen.iter().filter(|it| has(it) && !proposer.can_link(it));
-    let (own, apart) = (location(proposer), Vec::from_iter(apart.map(location)).join(", or "));
+    let own = location(proposer);
+    let apart = Vec::from_iter(apart.map(location)).join(", or ");
     let message = format!("there would be no {what}{when}: {own} has no link with {apart}");
     let hint = "if two nodes both dial out, one must be able to connect to the other: correct the \
         addresses, or first add a node that both can connect to";

@@ -168,7 +168,8 @@ impl Autopilot {
         node: &Node<impl World>,
         network: &Network<impl Peers>,
     ) -> Result<Replacement, IdleReason> {
-        let (now, configuration) = (node.now(), replica.configurations().newest());
+        let now = node.now();
+        let configuration = replica.configurations().newest();
         let chosen = replica.status().chosen;
         let seen = |id: NodeId| {
             let peer = network.peers.peer(id);
@@ -214,7 +215,8 @@ impl Autopilot {
         let begun = self.reported.filter(|(reported, _)| *reported == dead);
         let learner = learner.or(begun.and_then(|(_, learner)| learner));
         let is_dry = self.settings.mode == AutopilotMode::DryRun;
-        let (name, silent) = (node.name(dead), format_seconds(silent));
+        let name = node.name(dead);
+        let silent = format_seconds(silent);
         let what = match (learner.map(|learner| node.name(learner)), is_dry) {
             (Some(learner), false) => format!("{learner} replaces {name}"),
             (Some(learner), true) => format!("{learner} would replace {name}"),

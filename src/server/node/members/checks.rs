@@ -64,7 +64,8 @@ fn hint_for_silent(name: &str, absence: Absence) -> String {
 /// If a node is too far behind, returns its lag and the allowed lag, both in entries.
 fn lag(id: NodeId, node: &Node<impl World>, network: &Network<impl Peers>) -> Option<(u64, u64)> {
     let replica = node.replica()?;
-    let (chosen, window) = (replica.status().chosen, replica.configurations().window());
+    let chosen = replica.status().chosen;
+    let window = replica.configurations().window();
     let known = network.peers.peer(id).and_then(|peer| peer.chosen).unwrap_or(Slot(0));
     let lacks = chosen.0.saturating_sub(known.0);
     (id != node.id() && lacks > window).then_some((lacks, window))
@@ -133,7 +134,8 @@ fn no_quorum(
         id == node.id() || reported.is_none_or(|reported| reported == Some(generation))
     };
     let voters = next.voters().filter(|(id, generation)| responds(*id) && votes(*id, *generation));
-    let (voters, needed) = (voters.count(), next.quorums().campaign());
+    let voters = voters.count();
+    let needed = next.quorums().campaign();
     (voters < needed).then(|| {
         let all = next.quorums().acceptors();
         let message = format!(

@@ -159,7 +159,8 @@ impl ContactList {
 
     /// Makes the replica request entries from the next connected member of the newer configuration.
     fn fetch_from_next(&mut self, node: &mut Node<impl World>, network: &Network<impl Peers>) {
-        let (now, (when, last)) = (node.now(), self.last_fetch);
+        let now = node.now();
+        let (when, last) = self.last_fetch;
         if now.saturating_sub(when) < POLL_INTERVAL {
             return;
         }
@@ -194,13 +195,16 @@ impl ContactList {
             if !with_role.contains(&node.id()) && !with_role.contains(&id) {
                 continue;
             }
-            let (name, address) = (member.name.clone(), member.address.clone());
+            let name = member.name.clone();
+            let address = member.address.clone();
             links.insert(id, PeerAddress { id, name, address });
         }
         for MemberAddress { id, name, address } in
             self.newer.iter().flat_map(|newer| &newer.members)
         {
-            let (id, name, address) = (*id, name.clone(), address.clone());
+            let id = *id;
+            let name = name.clone();
+            let address = address.clone();
             links.insert(id, PeerAddress { id, name, address });
         }
         self.published.send_replace(Contacts { links: links.into_values().collect(), members });

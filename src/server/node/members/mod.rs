@@ -179,7 +179,8 @@ impl Members {
             waiting.why = "no leader is known".to_owned();
             return;
         };
-        let (follows, change) = (waiting.follows, waiting.request.change.clone());
+        let follows = waiting.follows;
+        let change = waiting.request.change.clone();
         if leader != node.id() {
             let request = MemberMessage::Change { token, follows, change };
             network.send(&[leader], PeerMessage::Members(request));

@@ -26,7 +26,8 @@ impl Campaigns {
 
     /// Records that this node now follows `leader`.
     pub(crate) fn follows(&mut self, leader: NodeId, ballot: Ballot) {
-        let (follows, next) = (Some((leader, ballot)), CampaignCause::LeaderSilent);
+        let follows = Some((leader, ballot));
+        let next = CampaignCause::LeaderSilent;
         *self = Campaigns { follows, is_successor: false, refused: None, next };
     }
 

@@ -389,16 +389,20 @@ mod tests {
     fn a_pledge_counts_once_however_many_nodes_get_it() {
         let (mut observer, metrics) = observer();
         let counted = || (metrics.phases.promises.get(), metrics.phases.votes.get());
-        let (own, other) = (ballot(101, 1), ballot(202, 2));
+        let own = ballot(101, 1);
+        let other = ballot(202, 2);
         let generation = VoterGeneration(1);
         let promise = |ballot, part| {
-            let (first_unchosen, votes, parts) = (Slot(1), Vec::<Vote<u64>>::new(), 2);
+            let first_unchosen = Slot(1);
+            let votes = Vec::<Vote<u64>>::new();
+            let parts = 2;
             let promise =
                 Pledge::Promise { ballot, generation, first_unchosen, votes, part, parts };
             Message::from(promise)
         };
         let accepted = |ballot| {
-            let (first, last) = (Slot(4), Slot(6));
+            let first = Slot(4);
+            let last = Slot(6);
             Message::<u64>::from(Pledge::Accepted { ballot, generation, first, last })
         };
         observer.count_note(&Note::Campaigning(own), at(0));
@@ -406,7 +410,8 @@ mod tests {
         observer.count_note(&Note::PromisedItself { ballot: own, first_unchosen, votes: 0 }, at(0));
         assert_eq!(counted(), (1, 0));
         // The leader's own vote is also sent to learners, and must not be counted twice.
-        let (first, last) = (Slot(1), Slot(3));
+        let first = Slot(1);
+        let last = Slot(3);
         let generation = VoterGeneration(1);
         observer.count_note(&Note::AcceptedItself { ballot: own, generation, first, last }, at(0));
         observer.sent(&accepted(own));
@@ -423,7 +428,9 @@ mod tests {
         let ballot = BALLOT;
         let configuration = ConfigurationNumber(1);
         let prepare = Statement::<u64>::Prepare { ballot, configuration, first: Slot(1) };
-        let (first, entries, chosen) = (Slot(1), Vec::new(), Slot(0));
+        let first = Slot(1);
+        let entries = Vec::new();
+        let chosen = Slot(0);
         let accept = Statement::Accept { ballot, configuration, first, entries, chosen };
         let refused = Statement::<u64>::Refused { ballot, promised: ballot, hears: None };
         for request in [accept.clone(), prepare, accept] {

@@ -246,7 +246,8 @@ impl NodeStatus {
         self.age = now.saturating_sub(self.uptime);
         self.uptime = self.uptime.max(now);
         for stall in &stalled {
-            let (name, seconds) = (&stall.name, stall.lasts.as_secs_f64());
+            let name = &stall.name;
+            let seconds = stall.lasts.as_secs_f64();
             let mut why = format!(
                 "the loop {name} has been blocked for {seconds:.1} s, {}",
                 stall.work.describe()
@@ -382,7 +383,9 @@ mod tests {
 
     #[test]
     fn gossip_decides_a_members_state_only_without_a_link() {
-        let (address, program, applied) = (String::new(), String::new(), None);
+        let address = String::new();
+        let program = String::new();
+        let applied = None;
         let report = Report { health: Health::Healthy, address, program, applied };
         let stamp = Stamp { incarnation: 1, version: 1 };
         let record = Arc::new(Record { id: NodeId(2), stamp, report });

@@ -397,7 +397,8 @@ mod tests {
         assert_eq!((oldest.first, oldest.end), (10, total));
         assert_eq!(oldest.events.len(), RECALL_EVENTS_MAX);
         assert_eq!(oldest.events[0].first, Some(Slot(10)));
-        let (mut next, mut seen) = (oldest.next(), oldest.events.len());
+        let mut next = oldest.next();
+        let mut seen = oldest.events.len();
         while next < total {
             let page = recorder.recall(next);
             assert_eq!(page.first, next);
@@ -461,7 +462,8 @@ mod tests {
     #[test]
     fn an_own_acceptance_is_a_vote_like_any_other() {
         let mut recorder = Recorder::default();
-        let (first, last) = (Slot(8), Slot(10));
+        let first = Slot(8);
+        let last = Slot(10);
         let generation = crate::paxos::ballot::VoterGeneration(1);
         let note = Note::AcceptedItself { ballot: Ballot::ZERO, generation, first, last };
         recorder.record_note(Duration::ZERO, NodeId(1), &note);

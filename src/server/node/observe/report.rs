@@ -170,7 +170,8 @@ fn exclude_other_histories(
 fn leader_and_relay(
     evidence: &Evidence<'_, impl World, impl Peers>,
 ) -> Option<((NodeId, String), Option<String>)> {
-    let (node, replica) = (evidence.node, evidence.node.replica()?);
+    let node = evidence.node;
+    let replica = evidence.node.replica()?;
     let relay =
         if evidence.service.is_served_by_relay(node.now()) { replica.relay() } else { None };
     let id = replica.status().leader.or(relay.and(replica.relayed_leader()))?;

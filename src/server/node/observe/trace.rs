@@ -126,7 +126,8 @@ impl Traces {
         match message {
             TraceMessage::Ask { token, slot } => {
                 let slot = Slot(slot);
-                let (events, forgot) = (about(slot, node, recorder), recorder.forgot(slot));
+                let events = about(slot, node, recorder);
+                let forgot = recorder.forgot(slot);
                 let response = TraceMessage::Told { token, events, forgot };
                 network.send(&[from], PeerMessage::Trace(response));
             }

@@ -122,7 +122,8 @@ impl<'a> HistoryBudget<'a> {
         if !self.is_full() || self.age(now) >= keep / 2 {
             return None;
         }
-        let (history, mut shares) = (self.store.history(), Shares::default());
+        let history = self.store.history();
+        let mut shares = Shares::default();
         // For each sample, find the change at which the newest `newer` bytes of the history begin.
         for newer in (0..SAMPLES).map(|sample| self.bytes() * sample / SAMPLES) {
             let after = history.partition(|index, _| history.memory_from(index) > newer);

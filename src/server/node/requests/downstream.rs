@@ -375,7 +375,8 @@ impl Downstreams {
         self.budget = ResponseBudget::default();
         for (id, downstream) in self.nodes.iter_mut().filter(|(_, node)| node.is_due) {
             downstream.is_due = false;
-            let (nonce, session) = (downstream.nonce, downstream.session);
+            let nonce = downstream.nonce;
+            let session = downstream.session;
             let outcomes = std::mem::take(&mut downstream.unsent);
             let response = StoreAnswer::Outcomes { nonce, session, outcomes };
             network.send(&[*id], PeerMessage::Answer(response));

@@ -109,7 +109,8 @@ impl Pools {
     /// Counts the request in the usage statistics of the calling user, and acquires the permits
     /// that the request needs. Returns `busy` if they are not available.
     pub(crate) fn take(&self, caller: &Caller, request: &Request) -> Result<Permits, RequestError> {
-        let (effect, bytes) = (request.properties().effect, request.bytes());
+        let effect = request.properties().effect;
+        let bytes = request.bytes();
         caller.activity().requested(bytes);
         if request.is_release()
             && let Some(permit) = self.releases.try_take(caller.tenant(), 1)
@@ -181,7 +182,8 @@ mod tests {
 
     #[test]
     fn a_pool_that_refuses_is_named() {
-        let (pools, caller) = (Pools::default(), Caller::new("app", None));
+        let pools = Pools::default();
+        let caller = Caller::new("app", None);
         let take = || pools.take_read(&caller, b"key").ok();
         let _held: Vec<Permits> = std::iter::repeat_with(take).take(READS_MAX).flatten().collect();
         assert_eq!(pools.problem(), None);

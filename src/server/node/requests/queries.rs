@@ -131,7 +131,8 @@ impl Queries {
     /// client's response from the outcome, and queries the history for any missing results.
     pub(crate) fn write_of(&self, call: Asked) -> Write {
         let Asked { caller, request, request_id, sent_after, deadline, reply } = call;
-        let (operation, mailbox) = (Operation::Request(request.clone()), self.mailbox.clone());
+        let operation = Operation::Request(request.clone());
+        let mailbox = self.mailbox.clone();
         let pending = PendingWrite { mailbox, caller: caller.clone(), request, deadline, reply };
         let reply = Box::new(move |outcome| pending.on_outcome(outcome));
         Write { caller, operation, request_id, sent_after, deadline, reply }
@@ -149,8 +150,8 @@ impl Queries {
             };
             mailbox.push(FollowUp::SpaceChecked(ticket, result));
         });
-        let (purpose, caller) =
-            (Purpose::Check { request_id: write.scoped_id() }, write.caller.clone());
+        let purpose = Purpose::Check { request_id: write.scoped_id() };
+        let caller = write.caller.clone();
         self.mailbox.push(FollowUp::Route(Job::new(
             request,
             purpose,
@@ -171,7 +172,8 @@ impl Queries {
         let reply = Box::new(move |response: Result<Answer, RequestError>| {
             mailbox.push(FollowUp::Cleared { has_response: response.is_ok() });
         });
-        let (request, caller) = (Request::txn(Txn::default()), Caller::named(""));
+        let request = Request::txn(Txn::default());
+        let caller = Caller::named("");
         let job = Job::new(request, Purpose::Respond, caller, now + CLEARING_TIMEOUT, reply);
         self.mailbox.push(FollowUp::Route(job));
     }
@@ -204,7 +206,8 @@ impl Queries {
         if !is_linearizable && !may_lag {
             return self.serve(job, node, upstream);
         }
-        let (mailbox, deadline) = (self.mailbox.clone(), job.deadline);
+        let mailbox = self.mailbox.clone();
+        let deadline = job.deadline;
         let reply = Box::new(move |confirmed| match confirmed {
             Ok(()) => mailbox.push(FollowUp::Serve(job)),
             Err(error) => (job.reply)(Err(error)),

@@ -137,8 +137,8 @@ impl Renewals {
             self.last_batch_made = node.now();
             self.batches.insert(self.last_batch, Batch { waiting, made: node.now(), tried: None });
         }
-        let (incarnation, now) =
-            (*self.incarnation.get_or_insert_with(|| node.random()), node.now());
+        let incarnation = *self.incarnation.get_or_insert_with(|| node.random());
+        let now = node.now();
         for (number, Batch { waiting, tried, .. }) in &mut self.batches {
             if is_new_leader || tried.is_none_or(|tried| tried + retry <= now) {
                 *tried = Some(now);

@@ -48,7 +48,8 @@ mod tests {
     use crate::wire::peer::store_call::Found;
 
     fn found(bytes: usize) -> StoreAnswer {
-        let (key, value) = (Bytes::new(), Some(vec![0; bytes].into()));
+        let key = Bytes::new();
+        let value = Some(vec![0; bytes].into());
         let record = Record { key, value, revision: 1, create_revision: 1, version: 1 };
         let found = Found { records: vec![record], ..Found::default() };
         StoreAnswer::Found { token: 0, page: 0, found }
@@ -56,7 +57,8 @@ mod tests {
 
     #[test]
     fn only_large_responses_are_limited_per_iteration() {
-        let (mut budget, large) = (ResponseBudget::default(), found(1 << 20));
+        let mut budget = ResponseBudget::default();
+        let large = found(1 << 20);
         assert_eq!((0..1024).filter(|_| budget.admits(&large)).count(), 32);
         assert!(budget.admits(&found(100)));
     }

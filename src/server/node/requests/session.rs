@@ -46,7 +46,9 @@ pub(crate) struct NodeSession {
 
 impl NodeSession {
     pub(crate) fn new(principal: String) -> NodeSession {
-        let (state, waiting, alive_at) = (SessionState::Closed, BTreeSet::new(), Duration::ZERO);
+        let state = SessionState::Closed;
+        let waiting = BTreeSet::new();
+        let alive_at = Duration::ZERO;
         NodeSession { principal, state, next: 1, waiting, tried: None, alive_at }
     }
 

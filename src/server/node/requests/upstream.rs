@@ -118,7 +118,8 @@ struct Forwarded {
 
 impl Forwarded {
     fn call(&self, token: u64, now: Duration) -> StoreCall {
-        let (page, timeout) = (self.page, self.deadline.saturating_sub(now));
+        let page = self.page;
+        let timeout = self.deadline.saturating_sub(now);
         match &self.wanted {
             &Wanted::Page { ref query, linearizable, .. } => StoreCall::Read {
                 token,
@@ -603,7 +604,8 @@ mod tests {
 
     /// Returns whether the upstream counts as stuck after this request has waited for ten seconds.
     fn is_stuck_with(request: Request, serves_probes: bool) -> bool {
-        let (mut upstream, end) = (Upstream::new(0), Duration::from_secs(10));
+        let mut upstream = Upstream::new(0);
+        let end = Duration::from_secs(10);
         let job = Job::new(request, Purpose::Respond, Caller::named(""), end, Box::new(drop));
         upstream.query(1, job);
         upstream.lookups.get_mut(&1).unwrap().sent = Some(Duration::ZERO);
@@ -626,7 +628,8 @@ mod tests {
     #[test]
     fn an_open_listing_delays_a_failover_only_briefly_and_only_for_a_probe() {
         for (key, is_probe) in [(PROBE_KEY, true), (&b"key"[..], false)] {
-            let (mut upstream, start) = (Upstream::new(0), Duration::ZERO);
+            let mut upstream = Upstream::new(0);
+            let start = Duration::ZERO;
             upstream.listings.insert(1, OpenListing { read: start, kept: start });
             let query = Query::Get { key: bytes::Bytes::from_static(key) };
             let wanted = Wanted::Page { query, linearizable: true, reply: Box::new(drop) };

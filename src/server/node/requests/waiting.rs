@@ -525,7 +525,8 @@ impl Requests {
     /// Removes and returns the reads that have timed out.
     pub(super) fn overdue_reads(&mut self, now: Duration) -> Vec<Read> {
         let is_late = |read: &mut Read| read.deadline <= now;
-        let (mut late, mut probes) = (Vec::new(), Vec::new());
+        let mut late = Vec::new();
+        let mut probes = Vec::new();
         late.extend(self.new_reads.extract_if(.., is_late));
         for group in self.read_groups.values_mut() {
             if !group.is_probe && group.reads.iter_mut().any(is_late) {
@@ -623,7 +624,8 @@ mod tests {
     /// read a stale read index.
     #[test]
     fn tokens_are_not_reused_after_a_restart() {
-        let (mut first, mut second) = (Requests::new(1 << 40), Requests::new(1 << 50));
+        let mut first = Requests::new(1 << 40);
+        let mut second = Requests::new(1 << 50);
         let before: Vec<u64> = (0..100).map(|_| token_of_a_read(&mut first)).collect();
         assert!((0..100).all(|_| !before.contains(&token_of_a_read(&mut second))));
     }

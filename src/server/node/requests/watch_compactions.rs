@@ -39,7 +39,8 @@ impl CompactedChanges {
     /// If `history` was compacted, keeps its changes from the revision that `unread` returns.
     #[inline]
     pub(super) fn follow(&mut self, history: &History, unread: impl FnOnce() -> u64) {
-        let (before, end) = (std::mem::replace(&mut self.first, history.first()), history.first());
+        let before = std::mem::replace(&mut self.first, history.first());
+        let end = history.first();
         if end <= before {
             return;
         }
@@ -65,7 +66,8 @@ impl CompactedChanges {
             self.removed.iter().find(|it| query.from.revision < it.end)?;
         let query = EventQuery { last: query.last.min(end - 1), ..*query };
         let is_kept = query.from.revision >= changes.first();
-        let (runs, mut order) = (SortedRuns::default(), KeyOrder::default());
+        let runs = SortedRuns::default();
+        let mut order = KeyOrder::default();
         is_kept.then(|| changes.events(&query, &runs, &mut order).ok())?
     }
 }

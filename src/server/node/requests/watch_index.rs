@@ -185,7 +185,9 @@ mod tests {
         fn it_finds_what_a_scan_finds(
             rounds in prop::collection::vec((prop::collection::vec(range(), 0..20), key()), 1..10),
         ) {
-            let (mut index, mut all, mut ids) = (Index::default(), Vec::new(), 0..);
+            let mut index = Index::default();
+            let mut all = Vec::new();
+            let mut ids = 0..;
             for (ranges, key) in rounds {
                 for (keys, id) in ranges.iter().zip(&mut ids) {
                     all.push(Arc::new(Span::new(id, keys)));

@@ -205,9 +205,11 @@ impl Cursor {
         throttle: &mut WatchThrottle,
         now: Duration,
     ) -> usize {
-        let (last, keys) = (matcher.matched(), &self.span.keys);
+        let last = matcher.matched();
+        let keys = &self.span.keys;
         let end = Position::at(last + 1);
-        let (mut page, mut work) = (Events { events: Vec::new(), next: self.given.max(end) }, 0);
+        let mut page = Events { events: Vec::new(), next: self.given.max(end) };
+        let mut work = 0;
         if let Some(from) = self.behind() {
             let reading = EventQuery { keys, previous: self.previous, from, last };
             let kept = self.began_in_history.then(|| compacted.events(&reading)).flatten();
@@ -336,7 +338,8 @@ impl Watches {
 
     /// Creates the cursor for a poll, replacing any cursor with the same id.
     fn open(&mut self, poll: &Poll, user: &Tenant, now: Duration) -> Result<(), RequestError> {
-        let (id, span) = (poll.watcher, Span::new(poll.watcher, &poll.keys));
+        let id = poll.watcher;
+        let span = Span::new(poll.watcher, &poll.keys);
         let replaced = self.cursors.get(&id);
         let count = self.pools.count.take(user, 1).ok_or_else(|| {
             RequestError::Busy(format!(
@@ -376,7 +379,9 @@ impl Watches {
 
     /// Passes new changes to the matcher.
     fn follow(&mut self, store: &Store<MemoryEngine>) {
-        let (history, revision, seen) = (store.history(), store.revision(), self.matcher.seen());
+        let history = store.history();
+        let revision = store.revision();
+        let seen = self.matcher.seen();
         self.compacted.follow(history, || {
             let behind = self.cursors.values().filter_map(|it| Some(it.behind()?.revision));
             let unmatched = self.cursors.first_key_value().map(|_| self.matcher.matched() + 1);
@@ -596,8 +601,11 @@ mod tests {
         }
 
         fn apply(&mut self, session: SessionId, operation: Operation) {
-            let (slot, principal) = (self.store.applied().next(), String::new());
-            let (sequence, acknowledged_below, request_id) = (slot.0, slot.0, None);
+            let slot = self.store.applied().next();
+            let principal = String::new();
+            let sequence = slot.0;
+            let acknowledged_below = slot.0;
+            let request_id = None;
             let command = Command {
                 session,
                 sequence,
@@ -636,7 +644,9 @@ mod tests {
         fn step(&mut self, has_write: bool) -> usize {
             self.now += Duration::from_millis(1);
             if has_write {
-                let (key, value, condition) = ("k".into(), Bytes::new(), Condition::Always);
+                let key = "k".into();
+                let value = Bytes::new();
+                let condition = Condition::Always;
                 self.apply(SessionId(1), Operation::put(key, value, condition));
             }
             self.watches.serve(Some(&self.store), self.now);
@@ -669,10 +679,8 @@ mod tests {
     }
 
     fn apply_upkeep(fixture: &mut Fixture, upkeep: Upkeep) {
-        let (slot, contents) = (
-            fixture.store.applied().next(),
-            Contents { upkeep: Some(upkeep), ..Default::default() },
-        );
+        let slot = fixture.store.applied().next();
+        let contents = Contents { upkeep: Some(upkeep), ..Default::default() };
         fixture.store.apply_slot(slot, ClusterTime(0), &contents);
         fixture.watches.follow_slot(&fixture.store);
         fixture.store.free_history();
@@ -702,8 +710,10 @@ mod tests {
         fixture.watches.follow_slot(&fixture.store);
         compact(&mut fixture);
         let mut is_served = |watcher, seconds| {
-            let (now, (reply, result)) = (Duration::from_secs(seconds), std::sync::mpsc::channel());
-            let (keys, from) = (KeyRange::key("k"), Position::at(2));
+            let now = Duration::from_secs(seconds);
+            let (reply, result) = std::sync::mpsc::channel();
+            let keys = KeyRange::key("k");
+            let from = Position::at(2);
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 0 };
             let reply = Box::new(move |it| reply.send(matches!(it, Ok(Ok(_)))).unwrap());
             fixture.watches.tick(&fixture.store, true, now);
@@ -729,8 +739,10 @@ mod tests {
             &|fixture| apply_upkeep(fixture, Upkeep::RevisionJump(9)),
         ];
         for change in changes {
-            let (mut fixture, (reply, result)) = (Fixture::new(0), std::sync::mpsc::channel());
-            let (keys, from) = (KeyRange::key("k"), Position::at(1));
+            let mut fixture = Fixture::new(0);
+            let (reply, result) = std::sync::mpsc::channel();
+            let keys = KeyRange::key("k");
+            let from = Position::at(1);
             let poll = Poll { watcher: 0, keys, from, previous: false, wait_millis: 1000 };
             let reply = Box::new(move |it| reply.send(format!("{it:?}")).unwrap());
             fixture.watches.poll(
@@ -893,10 +905,12 @@ mod tests {
 
     #[test]
     fn the_keys_of_all_watches_are_bounded_and_keep_no_larger_buffer() {
-        let (mut fixture, buffer) = (Fixture::new(0), Bytes::from(vec![b'k'; 1 << 20]));
+        let mut fixture = Fixture::new(0);
+        let buffer = Bytes::from(vec![b'k'; 1 << 20]);
         let refused = Arc::new(Mutex::new(0));
         for watcher in 0..4200 {
-            let (keys, from) = (KeyRange::Prefix(buffer.slice(..4096)), Position::at(1));
+            let keys = KeyRange::Prefix(buffer.slice(..4096));
+            let from = Position::at(1);
             let poll = Poll { watcher, keys, from, previous: false, wait_millis: 600_000 };
             let refused = Arc::clone(&refused);
             let reply = Box::new(move |response| {
@@ -957,7 +971,8 @@ mod tests {
         // later rounds check that the index still works after compactions.
         for (round, from) in [1, 1, 1, 150, 400].into_iter().enumerate() {
             crowd.apply(&Contents { upkeep: Some(Upkeep::Compact(from)), ..Contents::default() });
-            let (watchers, before) = (round * 50..(round + 1) * 50, crowd.responses);
+            let watchers = round * 50..(round + 1) * 50;
+            let before = crowd.responses;
             for watcher in watchers.clone() {
                 crowd.ranges.push(three(watcher * 250));
                 crowd.got.push(Vec::new());

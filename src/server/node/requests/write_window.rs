@@ -212,7 +212,8 @@ mod tests {
     /// and returns the last latency.
     fn saturate(window: &mut WriteWindow, rate: u32, timeout: Duration) -> Duration {
         let cost = cost(64 << 10, 4096);
-        let (mut now, mut took) = (Duration::ZERO, Duration::ZERO);
+        let mut now = Duration::ZERO;
+        let mut took = Duration::ZERO;
         let mut left = std::collections::VecDeque::new();
         for _ in 0..20_000 {
             while window.has_capacity() {

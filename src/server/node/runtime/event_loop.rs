@@ -118,7 +118,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         let mut next_tick = self.driver.now() + TICK;
         // Since the status was last published: how many ticks have passed, and whether all events
         // were heartbeats.
-        let (mut unpublished, mut is_idle) = (0, false);
+        let mut unpublished = 0;
+        let mut is_idle = false;
         let mut timer = pin!(tokio::time::sleep(TICK));
         let inbox = Arc::clone(&self.inbox);
         self.driver.set_waker(Arc::new(move || inbox.push_news(Event::Resume)));

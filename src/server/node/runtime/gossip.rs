@@ -145,7 +145,8 @@ impl Exchanges {
         if let Some((partner, message)) = self.core.tick()
             && let Some(member) = status.members.iter().find(|member| member.id == partner)
         {
-            let (name, address) = (member.name.clone(), member.address.clone());
+            let name = member.name.clone();
+            let address = member.address.clone();
             let body = self.encode(&message);
             self.links.send(PeerAddress { id: partner, name, address }, body);
         }

@@ -187,8 +187,10 @@ impl NodeHandle {
         reply: impl FnOnce(Result<Outcome, RequestError>) + Send + 'static,
     ) {
         let Some(reply) = with_permits(self.pools.take(caller, &request), reply) else { return };
-        let (caller, operation) = (caller.clone(), Operation::Request(request));
-        let (deadline, reply) = (self.on_node_clock(deadline), Box::new(reply));
+        let caller = caller.clone();
+        let operation = Operation::Request(request);
+        let deadline = self.on_node_clock(deadline);
+        let reply = Box::new(reply);
         let write = Write { caller, operation, request_id, sent_after, deadline, reply };
         self.inbox.push_admitted(Event::Write(write));
     }
@@ -209,8 +211,9 @@ impl NodeHandle {
             reply(result);
         };
         let Some(reply) = with_permits(self.pools.take(caller, &request), reply) else { return };
-        let (caller, deadline, reply) =
-            (caller.clone(), self.on_node_clock(deadline), Box::new(reply));
+        let caller = caller.clone();
+        let deadline = self.on_node_clock(deadline);
+        let reply = Box::new(reply);
         let call = Asked { caller, request, request_id, sent_after, deadline, reply };
         self.inbox.push_admitted(Event::Request(call));
     }
@@ -357,7 +360,8 @@ impl NodeHandle {
                 "find the user with `paxos users`, and reduce its concurrent requests",
             );
         }
-        let (faults, wall) = (&self.counters.login_faults, SystemTime::now());
+        let faults = &self.counters.login_faults;
+        let wall = SystemTime::now();
         if let Some(error) = faults.accept_error(Instant::now()) {
             status.add_problem(
                 &format!("this node cannot accept connections: {error}"),

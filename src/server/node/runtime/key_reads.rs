@@ -93,7 +93,8 @@ impl KeyReads {
     ) {
         let stored = |mut found: Found| found.records.pop().map(KeyValue::from);
         let reply: Reply<Found> = Box::new(move |found| reply(found.map(stored)));
-        let (token, query) = (self.token(), Query::Get { key });
+        let token = self.token();
+        let query = Query::Get { key };
         let lookup = Lookup { token, linearizable, page: 0, query, deadline, reply };
         self.inbox.push_admitted(Event::Lookup(lookup));
     }

@@ -119,7 +119,8 @@ pub(super) fn mean_latency(
         let read = to_leader(relay)? + acceptors[quorums.confirmation() - 1];
         Some((hop + direct(relay)?.0, hop + read))
     };
-    let (mut seconds, mut requests) = (0.0, 0.0);
+    let mut seconds = 0.0;
+    let mut requests = 0.0;
     for (id, site) in sites {
         let relayed = || sites.keys().filter_map(|relay| through(*id, *relay)).min();
         // Skip a node that has just joined the survey and has no measurements yet.

@@ -86,7 +86,8 @@ impl LatencyHistory {
     /// is no such kind.
     pub(super) fn comparison(&self, now: Duration) -> Option<Comparison> {
         combined(self.by_kind.iter().filter_map(|series| {
-            let ((requests, before), (_, after)) = (series.before?, series.summary(now)?);
+            let (requests, before) = series.before?;
+            let (_, after) = series.summary(now)?;
             Some(Comparison { requests, before, after })
         }))
     }
@@ -94,7 +95,9 @@ impl LatencyHistory {
 
 /// Returns the mean of several comparisons, each weighted by its number of requests.
 pub(super) fn combined(parts: impl Iterator<Item = Comparison>) -> Option<Comparison> {
-    let (mut requests, mut before, mut after) = (0_u128, 0, 0);
+    let mut requests = 0_u128;
+    let mut before = 0;
+    let mut after = 0;
     for part in parts {
         let weight = u128::from(part.requests);
         requests += weight;

@@ -80,7 +80,8 @@ impl Placement {
         evidence: &Evidence<'_, impl World, impl Peers>,
     ) -> Option<(NodeId, Reason)> {
         let node = evidence.node;
-        let (from, now) = (node.id(), node.now());
+        let from = node.id();
+        let now = node.now();
         if now < self.evaluated_at + SURVEY_INTERVAL {
             return None;
         }
@@ -92,11 +93,13 @@ impl Placement {
         // A candidate must have reached the slot that was chosen a few evaluations ago.
         let caught_up = std::mem::replace(&mut self.chosen[0], replica.status().chosen);
         self.chosen.rotate_left(1);
-        let (sites, governing) = (&survey.sites, replica.governing());
+        let sites = &survey.sites;
+        let governing = replica.governing();
         let loads = survey.loads(Duration::ZERO..WINDOW, now);
         let latency = |id| mean_latency(id, (&loads, RoundTrips::Quickest), sites, governing);
         let is_preferred = |id| self.zones.get(&node.name(id)) == Some(&self.settings.zone);
-        let (before, mut due) = (latency(from), Vec::new());
+        let before = latency(from);
+        let mut due = Vec::new();
         for to in proposers(governing).filter(|id| *id != from) {
             let is_fit = replica.position_of(to) >= Some(caught_up)
                 && is_healthy(to, survey, evidence)
@@ -231,7 +234,8 @@ fn is_healthy(
     survey: &Survey,
     evidence: &Evidence<'_, impl World, impl Peers>,
 ) -> bool {
-    let (network, now) = (evidence.network, evidence.node.now());
+    let network = evidence.network;
+    let now = evidence.node.now();
     // A report is faultless if it is empty apart from the fields that are cleared here.
     let is_faultless = |it: &Condition| {
         Condition {
@@ -264,12 +268,13 @@ mod tests {
     #[test]
     fn an_idle_leader_does_not_move_away_from_its_last_client() {
         let member = |id: u64| {
-            let (proposer, acceptor) = (ProposerId::new(id).ok(), Some(VoterGeneration(id)));
+            let proposer = ProposerId::new(id).ok();
+            let acceptor = Some(VoterGeneration(id));
             let roles = Roles { proposer, acceptor, learner: true };
             (NodeId(id), Member { name: format!("n{id}"), address: format!("h{id}:1"), roles })
         };
-        let (members, quorums) =
-            ((1..=5).map(member).collect(), QuorumSystem::majority(5).unwrap());
+        let members = (1..=5).map(member).collect();
+        let quorums = QuorumSystem::majority(5).unwrap();
         let configuration = Configuration::new(ConfigurationNumber(1), members, quorums).unwrap();
         // Node 1 leads, and is far from the others.
         let distance = |a: u64, b: u64| Duration::from_millis(if a.min(b) == 1 { 150 } else { 20 });

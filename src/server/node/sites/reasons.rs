@@ -100,7 +100,8 @@ impl Reasons {
         self.follow_leader(node);
         let status = node.replica().map(|it| it.status()).filter(|it| it.ballot == placed.ballot);
         let Some(leader) = status.and_then(|it| it.leader) else { return };
-        let (now, age) = (node.now(), Duration::from_secs(placed.age_seconds.into()));
+        let now = node.now();
+        let age = Duration::from_secs(placed.age_seconds.into());
         self.avoided.extend(
             left_node(placed.reason).map(|left| (left, now + AVOID_FOR.saturating_sub(age))),
         );
@@ -138,7 +139,8 @@ impl Reasons {
     pub(crate) fn tick(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         self.follow_leader(node);
         let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
-        let (now, second) = (node.now(), Duration::from_secs(1));
+        let now = node.now();
+        let second = Duration::from_secs(1);
         let is_older = now >= known.heard + second;
         if is_older {
             known.heard += second;
@@ -160,7 +162,8 @@ impl Reasons {
 
     fn update_report(&mut self, node: &Node<impl World>) {
         let Some(KnownReason { placed, leader, .. }) = &self.known else { return };
-        let (leader, age_seconds) = (node.name(*leader), placed.age_seconds);
+        let leader = node.name(*leader);
+        let age_seconds = placed.age_seconds;
         let reason = shown(placed.reason, node);
         self.report = Some(PlacementReport { leader, age_seconds, reason });
     }
@@ -195,7 +198,8 @@ mod tests {
 
     #[test]
     fn only_one_move_back_skips_the_cooldown_and_its_origin_is_avoided_for_an_hour() {
-        let (from, at) = (NodeId(2), Duration::from_secs);
+        let from = NodeId(2);
+        let at = Duration::from_secs;
         let reason = |basis| Reason::Latency { from, before: at(2), after: at(1), basis };
         let mut reasons = Reasons::default();
         let bases = [Basis::Estimated, Basis::Estimated, Basis::MovedBack, Basis::MovedBack];

@@ -142,7 +142,8 @@ impl Survey {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        let (me, now) = (node.id(), node.now());
+        let me = node.id();
+        let now = node.now();
         if now < self.ticked_at + SURVEY_INTERVAL {
             return;
         }

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn lost_probes_count_once_they_exceed_one_in_twenty() {
-        let (peer, quick) = (NodeId(2), Duration::from_millis(20));
+        let peer = NodeId(2);
+        let quick = Duration::from_millis(20);
         for lost in 0..10 {
             let mut tails = Tails::default();
             for second in 0..60 {

@@ -65,13 +65,15 @@ impl TruncationPolicy {
             return;
         }
         self.checked_at = node.now();
-        let (me, droppable) = (node.id(), node.applied.droppable());
+        let me = node.id();
+        let droppable = node.applied.droppable();
         let Some(replica) = node.replica().filter(|replica| replica.is_leading()) else {
             metrics.single_store.set(0);
             self.too_few_copies = None;
             return;
         };
-        let (governing, followers) = (replica.governing(), replica.followed_by());
+        let governing = replica.governing();
+        let followers = replica.followed_by();
         // A recently promoted learner may not have a store yet.
         let keeps_store = |id: &NodeId| {
             if *id == me { node.applied.store().is_some() } else { !network.lacks_store(*id) }

@@ -92,7 +92,8 @@ impl HeldSnapshots {
 
     /// Returns this node's newest snapshot.
     pub(crate) fn newest(&self) -> Option<HeldSnapshot> {
-        let (is_copy, is_disputed) = (self.copy.is_some(), self.is_in_doubt());
+        let is_copy = self.copy.is_some();
+        let is_disputed = self.is_in_doubt();
         self.own.back().map(|&(slot, digest)| HeldSnapshot { slot, digest, is_copy, is_disputed })
     }
 

@@ -182,7 +182,8 @@ impl OwnSnapshots {
         end: LogPosition,
         disk: &mut dyn Snapshots,
     ) {
-        let (slot, time) = (snapshot.head.point.slot, snapshot.head.time);
+        let slot = snapshot.head.point.slot;
+        let time = snapshot.head.time;
         if self.writing.len() == WRITING_MAX {
             self.writing.pop_first();
         }

@@ -263,7 +263,8 @@ impl SnapshotTransfer {
         node: &Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
-        let (now, applied) = (node.now(), node.applied.slot());
+        let now = node.now();
+        let applied = node.applied.slot();
         if self.applied.0 != applied {
             self.applied = (applied, now);
         }

@@ -117,7 +117,8 @@ impl LogRepair {
 
 /// Takes an unscheduled snapshot at the last applied slot.
 pub(super) fn from_memory(node: &Node<impl World>) -> Option<Due> {
-    let (slot, mut snapshot) = (node.applied.slot(), node.applied.snapshot_or_head()?);
+    let slot = node.applied.slot();
+    let mut snapshot = node.applied.snapshot_or_head()?;
     let has_rows = snapshot.store.is_some();
     snapshot.head.counted = if has_rows { node.applied.since_snapshot() } else { 0 };
     let covers = if has_rows { slot } else { node.applied.droppable().min(slot) };

@@ -280,7 +280,8 @@ mod tests {
 
     #[test]
     fn a_node_that_lost_its_store_by_a_change_of_members_remembers_the_trust_bundles() {
-        let (mut due, store) = (DueSnapshots::new(&genesis(), 1), store());
+        let mut due = DueSnapshots::new(&genesis(), 1);
+        let store = store();
         assert_eq!(store.bundles().len(), 1);
         due.on_store_dropped(&store);
         let payload = Payload::TruncationPoint(Slot(99));

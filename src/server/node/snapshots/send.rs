@@ -116,7 +116,8 @@ mod tests {
 
     #[test]
     fn sending_is_rate_limited() {
-        let (mut readers, mut disk) = (Readers::default(), Disk::default());
+        let mut readers = Readers::default();
+        let mut disk = Disk::default();
         let mut now = Duration::from_secs(100);
         for offset in 0..1000 {
             for to in [NodeId(2), NodeId(3)] {
@@ -143,7 +144,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_counts_as_read_until_its_reader_had_time_to_go_on() {
-        let (mut readers, second) = (Readers::default(), Duration::from_secs(1));
+        let mut readers = Readers::default();
+        let second = Duration::from_secs(1);
         assert_eq!(readers.oldest(second), None);
         readers.sent(NodeId(2), Slot(20), second);
         readers.sent(NodeId(3), Slot(10), second);

@@ -99,7 +99,9 @@ impl StoreRebuild {
     /// that it does not delay the writing of this node's votes for long.
     pub(crate) fn next_read(&mut self, node: &Node<impl World>) -> Option<LogRead> {
         let StoreRebuild::Replaying(replay) = self else { return None };
-        let (now, first, chosen) = (node.now(), replay.applied.slot().next(), node.applied.slot());
+        let now = node.now();
+        let first = replay.applied.slot().next();
+        let chosen = node.applied.slot();
         if first > chosen
             || !replay.applied.backlog.is_empty()
             || replay.requested.is_some_and(|requested| now < requested + READ_RETRY)

@@ -71,7 +71,8 @@ fn records(
         Some(generation) if has_no_vote && named != recovered.generation => generation,
         _ => return recovery_records(recovered, me, recovery),
     };
-    let (voter, promise) = (Record::Voter(generation), Record::Promised(recovered.promised));
+    let voter = Record::Voter(generation);
+    let promise = Record::Promised(recovered.promised);
     // Compute the recovery's own records from the state in which this node is already a voter.
     let mut reborn = recovered.clone();
     reborn.replay(voter.clone()).map_err(|_| UnsafeRecoveryError::NoGenesis)?;

@@ -223,7 +223,8 @@ impl Applied {
         if self.slot < before {
             return Err(RebuildError::NoSnapshot { before, chosen });
         }
-        let (mut next, has_store) = (self.slot.next(), self.store.is_some());
+        let mut next = self.slot.next();
+        let has_store = self.store.is_some();
         let is_long = chosen.0.saturating_sub(self.slot.0) > READ_AHEAD_FROM_ENTRIES;
         let read = || {
             if next > chosen {

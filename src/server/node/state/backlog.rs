@@ -146,7 +146,8 @@ impl LargeSlot {
         stamp: ClusterTime,
         contents: Box<Contents>,
     ) -> (LargeSlot, SlotTask) {
-        let (done, mut copy) = (Arc::default(), store.fork());
+        let done = Arc::default();
+        let mut copy = store.fork();
         let large = LargeSlot(Arc::clone(&done));
         let work = move || {
             let before = copy.work();
@@ -196,7 +197,8 @@ mod tests {
     #[test]
     fn an_entry_of_version_4_beyond_the_budget_keeps_its_outcome_and_takes_one_pass() {
         let write = |operations| Operation::Request(Request::txn(Txn::of(operations)));
-        let (keys, relation) = (KeyRange::prefix("app/"), Relation::Greater);
+        let keys = KeyRange::prefix("app/");
+        let relation = Relation::Greater;
         let compares = vec![Compare { keys, relation, target: Target::Version(0) }; 42];
         let inner = Op::Txn(Txn { compares, ..Txn::default() });
         let mut outer = vec![Op::Txn(Txn::of(vec![inner; 42])); 41];

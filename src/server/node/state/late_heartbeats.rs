@@ -119,7 +119,8 @@ impl LateHeartbeats {
         socket_bytes: impl Fn(NodeId) -> Option<u64>,
     ) -> Vec<(NodeId, Statement<Bytes>)> {
         self.last.retain(|_, last| now < last.came + REDELIVER_FOR);
-        let (late_after, every) = (TICK * timing.election / 2, TICK * timing.heartbeat);
+        let late_after = TICK * timing.election / 2;
+        let every = TICK * timing.heartbeat;
         let late = self.last.iter_mut().filter(|(_, last)| now >= last.came + late_after);
         let due = late.filter_map(|(peer, last)| {
             let is_delayed = last.is_delayed(socket_bytes(*peer), now) || fills_link;
@@ -141,7 +142,9 @@ mod tests {
 
     /// Returns the ticks at which a heartbeat received at tick 0 is redelivered.
     fn repeated(then: Statement<Bytes>, bytes_at: impl Fn(u32) -> u32) -> Vec<u32> {
-        let (ballot, chosen, configuration) = (Ballot::ZERO, Slot(0), ConfigurationNumber(1));
+        let ballot = Ballot::ZERO;
+        let chosen = Slot(0);
+        let configuration = ConfigurationNumber(1);
         let mut late = LateHeartbeats::default();
         for statement in [Statement::Heartbeat { ballot, round: 1, chosen, configuration }, then] {
             late.heard(NodeId(1), &Message::Statement(statement), Duration::ZERO);

@@ -117,7 +117,8 @@ impl<P: Peers> Network<P> {
     /// place of the late heartbeat, the local replica receives the peer's previous heartbeat again.
     /// Late acknowledgements are handled in the same way. Called once per tick.
     pub(crate) fn repeat_late_heartbeats(&mut self, node: &mut Node<impl World>) {
-        let (now, links) = (node.now(), &self.links);
+        let now = node.now();
+        let links = &self.links;
         let socket_bytes = |peer| Some(links.bulk_lane(peer)?.socket_bytes);
         let fills_link = node.replica().is_some_and(Replica::leads_with_busy_lane);
         for (from, statement) in

@@ -79,7 +79,8 @@ impl<W: World> Node<W> {
         start: StartState,
         log: &mut impl Log,
     ) -> Result<Node<W>, RebuildError> {
-        let (chosen, end) = (recovered.chosen, recovered.end);
+        let chosen = recovered.chosen;
+        let end = recovered.end;
         let genesis = recovered.genesis.clone();
         let mut incarnation = Incarnation(world.random());
         if planted!(IncarnationReused) {
@@ -101,7 +102,8 @@ impl<W: World> Node<W> {
         if let Some(replica) = &replica {
             applied.rebuild(log, chosen, replica, &world, |entry| history.push(entry))?;
         }
-        let (effects, flushed) = (Effects::new(end), Duration::ZERO);
+        let effects = Effects::new(end);
+        let flushed = Duration::ZERO;
         Ok(Node {
             wake: Arc::new(|| ()),
             id,
@@ -297,7 +299,8 @@ impl<W: World> Node<W> {
     /// Call this before every replica method that may propose an entry. Otherwise that entry would
     /// get a stale timestamp, and replicated time would jump forward at the next entry.
     fn read_clock(&mut self) {
-        let (applied, has_marks) = (self.applied.slot(), self.applied.has_marks());
+        let applied = self.applied.slot();
+        let has_marks = self.applied.has_marks();
         let stamps = Stamps {
             now: self.time(),
             applied,

@@ -97,13 +97,15 @@ mod tests {
     fn vote(number: u64, slot: u64) -> Pledge<Bytes> {
         let number = ProposalNumber::from_raw(number);
         let ballot = Ballot { number, incarnation: Incarnation(1) };
-        let (first, last) = (Slot(slot), Slot(slot));
+        let first = Slot(slot);
+        let last = Slot(slot);
         Pledge::Accepted { ballot, generation: VoterGeneration(1), first, last }
     }
 
     #[test]
     fn only_the_first_vote_of_a_ballot_is_reported_at_once() {
-        let (mut votes, now) = (OwnVotes::default(), Duration::from_secs(100));
+        let mut votes = OwnVotes::default();
+        let now = Duration::from_secs(100);
         votes.cast(vote(101, 1));
         assert_eq!(votes.take_due(now), Some(vote(101, 1)));
         votes.cast(vote(101, 2));

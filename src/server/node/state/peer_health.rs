@@ -531,7 +531,8 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     fn heartbeat(table: &mut PeerTable, round: u64, now: Duration) {
-        let (ballot, chosen) = (Ballot::ZERO, Slot(0));
+        let ballot = Ballot::ZERO;
+        let chosen = Slot(0);
         let configuration = ConfigurationNumber(1);
         let statement = Statement::Heartbeat { ballot, round, chosen, configuration };
         table.on_sent(&Outgoing { to: vec![PEER], statement }, now);
@@ -562,7 +563,8 @@ mod tests {
 
     #[test]
     fn a_high_round_trip_estimate_expires_without_new_samples() {
-        let (mut table, mut now) = (PeerTable::default(), Duration::ZERO);
+        let mut table = PeerTable::default();
+        let mut now = Duration::ZERO;
         for round in 1..40 {
             heartbeat(&mut table, round, now);
             now += Duration::from_millis(if round == 1 { 2 } else { 3_000 });

@@ -37,8 +37,10 @@ impl Probes {
     /// Returns the token and the query for a new probe. Probes are never retried.
     pub(crate) fn next(&mut self, now: Duration) -> (u64, Question) {
         (self.count, self.sent) = (self.count + 1, now);
-        let (request, requester) = (Request::txn(Txn::default()), Requester::default());
-        let (purpose, visibility) = (Purpose::Respond, Default::default());
+        let request = Request::txn(Txn::default());
+        let requester = Requester::default();
+        let purpose = Purpose::Respond;
+        let visibility = Default::default();
         (FIRST_TOKEN + self.count, Question::new(request, purpose, requester, visibility))
     }
 

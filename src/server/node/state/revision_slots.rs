@@ -45,7 +45,8 @@ mod tests {
 
     #[test]
     fn only_recent_recorded_revisions_have_a_slot() {
-        let (mut index, newest) = (RevisionSlots::default(), TRACEABLE_WRITES_MAX as u64);
+        let mut index = RevisionSlots::default();
+        let newest = TRACEABLE_WRITES_MAX as u64;
         for write in 0..=newest {
             index.record(2 * write, Slot(3 * write), None);
         }

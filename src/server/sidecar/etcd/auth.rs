@@ -122,7 +122,8 @@ impl Authenticator {
             AuthMethod::Token(token) => token.with_login(login).await?,
             AuthMethod::Users(users) => users.with_login(login),
         };
-        let (client_info, is_valid) = (&at.client_info, user.is_some());
+        let client_info = &at.client_info;
+        let is_valid = user.is_some();
         // Rate-limit the attempt, unless it repeats this connection's last valid token.
         if !is_valid || !client_info.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into())
         {

@@ -45,7 +45,9 @@ fn huffman_length(coded: &[u8]) -> usize {
     // been read. `beyond` is then the value of those bits minus the smallest `n`-bit code. If
     // `beyond` is less than the number of `n`-bit codes, the bits form a complete code. Otherwise
     // they are the start of a longer code.
-    let (mut symbols, mut bits, mut beyond) = (0, 0, 0);
+    let mut symbols = 0;
+    let mut bits = 0;
+    let mut beyond = 0;
     for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {
         beyond = 2 * beyond + u64::from(bit);
         match beyond.checked_sub(CODES_BY_LENGTH[bits]) {

@@ -205,7 +205,8 @@ pub(super) struct ResponseBody {
 fn error_in_stream(status: &Status) -> Value {
     // `grpc_code` and `http_code` are the field names that older versions of etcd use. Patroni, a
     // PostgreSQL failover manager, still reads them.
-    let (code, http_code) = (status.code, status.http().as_u16());
+    let code = status.code;
+    let http_code = status.http().as_u16();
     json!({"error": {
         "code": code, "grpc_code": code, "http_code": http_code, "message": status.message,
     }})
@@ -225,7 +226,8 @@ impl ResponseBody {
 
     /// Builds a plain HTTP response whose body is `text` instead of an etcd API message.
     pub(super) fn page(status: StatusCode, text: String) -> Response<ResponseBody> {
-        let (format, ready) = (Format::Json, [text.into()].into());
+        let format = Format::Json;
+        let ready = [text.into()].into();
         ResponseBody { format, ready, stream: None, end: None }.respond(status)
     }
 

@@ -59,7 +59,8 @@ pub(super) async fn handle(
     if let Some(response) = early_response(&head, format) {
         return response;
     }
-    let (listener, path) = (&call.0.listener, head.uri.path());
+    let listener = &call.0.listener;
+    let path = head.uri.path();
     let method = match method_at(format, path) {
         Ok(_) if head.method != hyper::Method::POST => {
             return refuse(Status::fixed(UNIMPLEMENTED, "paxos: use the method POST"));
@@ -236,7 +237,8 @@ async fn admit(
         Some(guard) => Box::pin(guard.check(connection, headers)).await?,
         None => Arc::clone(&connection.listener.etcd),
     };
-    let (share, waits) = (connection.share(etcd), &connection.listener.waits);
+    let share = connection.share(etcd);
+    let waits = &connection.listener.waits;
     let etcd = &share.etcd;
     if !account(connection, &share, method).has_capacity() {
         return Err(etcd.refuse(Resource::RequestMemory));
@@ -310,7 +312,8 @@ async fn stream(
     mut input: Input,
     sink: Sink,
 ) {
-    let (connection, etcd) = (Arc::clone(&call.0), &share.etcd);
+    let connection = Arc::clone(&call.0);
+    let etcd = &share.etcd;
     let evicted = connection.closing.child_token();
     // Unlike a watch, a keep-alive stream continues even if it has no wait permit. Its connection
     // then counts as idle between renewals, and can be evicted to admit a new connection.
@@ -388,7 +391,9 @@ async fn serve_one(
     format: Format,
     input: &mut Input,
 ) -> Result<Vec<u8>, Status> {
-    let (listener, etcd, memory) = (&connection.listener, &share.etcd, &share.responses);
+    let listener = &connection.listener;
+    let etcd = &share.etcd;
+    let memory = &share.responses;
     let call = (format, input);
     let serving = match method {
         Method::Range => reply(call, |it| etcd.range(it, memory)),

@@ -69,7 +69,8 @@ impl Etcd {
             "/health" => {
                 let reason = Box::pin(is_ready()).await.err().map(|failure| failure.message);
                 let is_healthy = reason.is_none();
-                let (health, reason) = (is_healthy.to_string(), reason.unwrap_or_default());
+                let health = is_healthy.to_string();
+                let reason = reason.unwrap_or_default();
                 (is_healthy, json!({"health": health, "reason": reason}).to_string())
             }
             "/metrics" => {

@@ -194,7 +194,8 @@ impl Etcd {
         info!(prefix, "etcd's API returns \"no leader\" until an import from etcd is complete");
         let prefix = prefix.map(Bytes::from);
         let polling = async {
-            let (mut logged, mut has_warned) = (None, false);
+            let mut logged = None;
+            let mut has_warned = false;
             loop {
                 match self.sources(prefix.clone()).await {
                     Ok(all) => {
@@ -241,7 +242,9 @@ mod tests {
         const POLLS: u32 = 6;
         for polls_with_etcd in 1..POLLS {
             for new_imports in 0..1_u32 << POLLS {
-                let (mut stale, mut import, mut since) = (Stale::Unknown, serving::new_id(), 0);
+                let mut stale = Stale::Unknown;
+                let mut import = serving::new_id();
+                let mut since = 0;
                 for poll in 0..POLLS {
                     if new_imports & (1 << poll) != 0 {
                         (import, since) = (serving::new_id(), poll);

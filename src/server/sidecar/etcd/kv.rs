@@ -41,21 +41,25 @@ fn responses(results: Vec<OpResult>, revision: &mut u64, last: u64) -> Vec<Respo
         match result {
             OpResult::Get(found) => {
                 let kvs = found.items.into_iter().map(key_value).collect();
-                let (header, more, count) = (header(false), found.more, found.count.cast_signed());
+                let header = header(false);
+                let more = found.more;
+                let count = found.count.cast_signed();
                 response.response_range = Some(RangeResponse { header, kvs, more, count });
             }
             OpResult::Put { previous } => {
-                let (header, prev_kv) = (header(true), previous.map(key_value));
+                let header = header(true);
+                let prev_kv = previous.map(key_value);
                 response.response_put = Some(PutResponse { header, prev_kv });
             }
             OpResult::Delete { count, previous } => {
                 let prev_kvs = previous.into_iter().map(key_value).collect();
-                let (header, deleted) = (header(count > 0), count.cast_signed());
+                let header = header(count > 0);
+                let deleted = count.cast_signed();
                 response.response_delete_range = Some(DeleteResponse { header, deleted, prev_kvs });
             }
             OpResult::Txn { succeeded, results } => {
-                let (header, responses) =
-                    (Some(Header::default()), responses(results, revision, last));
+                let header = Some(Header::default());
+                let responses = responses(results, revision, last);
                 response.response_txn = Some(TxnResponse { header, succeeded, responses });
             }
         }
@@ -102,10 +106,12 @@ impl Etcd {
         consistency: Consistency,
         account: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
-        let (may_write, txn) = (txn.may_write(), Arc::new(txn));
+        let may_write = txn.may_write();
+        let txn = Arc::new(txn);
         // A result that the node has truncated must be completed page by page, which needs a
         // permit. The loop repeats a read whose large result lacks memory or that permit.
-        let (mut permit, mut needs_permit) = (None, false);
+        let mut permit = None;
+        let mut needs_permit = false;
         loop {
             self.wait_for_space(account).await?;
             if needs_permit && permit.is_none() {
@@ -116,7 +122,8 @@ impl Etcd {
             // The results are missing if that part of the history has already been compacted. The
             // transaction has still taken effect.
             let mut results = result.results.ok_or(Status::TIMED_OUT)?;
-            let (bytes, last) = (bytes_of_results(&results), result.revision);
+            let bytes = bytes_of_results(&results);
+            let last = result.revision;
             let mut before = last - u64::from(wrote(&results));
             needs_permit = bytes >= RESPONSE_BYTES_MAX;
             if !may_write && bytes > KEPT_BYTES_MAX {
@@ -146,7 +153,8 @@ impl Etcd {
                     completed => completed?,
                 }
             }
-            let (header, succeeded) = (self.header_at(last), result.succeeded);
+            let header = self.header_at(last);
+            let succeeded = result.succeeded;
             let responses = responses(results, &mut before, last);
             return Ok(TxnResponse { header, succeeded, responses });
         }
@@ -218,7 +226,8 @@ impl Etcd {
         memory: &Arc<Account>,
         responses: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
-        let (consistency, size) = (consistency(is_serializable(&request)), check_size(&request));
+        let consistency = consistency(is_serializable(&request));
+        let size = check_size(&request);
         let txn = requests::txn(request)?;
         // The size was checked before the request was consumed, but limits only writes.
         if txn.may_write() {

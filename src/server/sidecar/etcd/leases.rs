@@ -50,7 +50,8 @@ impl Etcd {
     }
 
     pub(super) async fn grant(&self, request: GrantRequest) -> Result<Renewed, Status> {
-        let (ttl_seconds, started) = (u64::try_from(request.ttl).unwrap_or(0), Instant::now());
+        let ttl_seconds = u64::try_from(request.ttl).unwrap_or(0);
+        let started = Instant::now();
         if ttl_seconds > TTL_SECONDS_MAX {
             return Err(Status::TTL_TOO_LARGE);
         }
@@ -76,7 +77,8 @@ impl Etcd {
     /// Renews a lease. Renewals bypass the limit on concurrent requests, so that other requests
     /// cannot delay them.
     async fn renew(&self, Lease { id }: Lease) -> Result<Renewed, Status> {
-        let (cluster, started) = (self.cluster_handle(), Instant::now());
+        let cluster = self.cluster_handle();
+        let started = Instant::now();
         match lease_in(cluster.send(Request::RenewLease(LeaseId(id)), cluster.timeout()).await)? {
             Some(lease) => self.renewed(&lease, started),
             // etcd reports a missing lease with a TTL of 0, and not with an error.
@@ -92,7 +94,8 @@ impl Etcd {
         input: &mut Input,
         sink: &Sink,
     ) -> Result<(), Status> {
-        let (mut renewing, mut is_open) = (FuturesOrdered::new(), true);
+        let mut renewing = FuturesOrdered::new();
+        let mut is_open = true;
         while is_open || !renewing.is_empty() {
             let has_capacity = renewing.is_empty() || input.account().has_capacity();
             let may_read = is_open && has_capacity && renewing.len() < RENEWALS_MAX;
@@ -134,7 +137,8 @@ impl Etcd {
         // remaining time down. `remaining_seconds` can still equal the full TTL, because the
         // cluster's clock advances only when a log entry is written.
         let ttl = lease.remaining_seconds.min(lease.ttl_seconds - 1).cast_signed();
-        let (granted_ttl, keys) = (lease.ttl_seconds.cast_signed(), lease.keys);
+        let granted_ttl = lease.ttl_seconds.cast_signed();
+        let keys = lease.keys;
         Ok(TimeToLiveResponse { ttl, granted_ttl, keys, ..unknown })
     }
 

@@ -23,7 +23,8 @@ pub(in crate::sidecar) async fn open(
     settings: &SidecarSettings,
     serving: &mut JoinSet<()>,
 ) -> Result<Option<Token>, Failure> {
-    let (port, import) = (settings.etcd_port.clone(), settings.etcd_import.clone());
+    let port = settings.etcd_port.clone();
+    let import = settings.etcd_import.clone();
     etcd.advertised_id = port.as_ref().and_then(|it| it.advertised.as_deref()).map(member::id_of);
     let awaits_import = import.is_some();
     etcd.awaits_import = Arc::new(awaits_import.into());

@@ -85,7 +85,8 @@ impl Etcd {
             lease = self.grant(GrantRequest { ttl: OWN_LEASE_SECONDS, id: 0 }).await?.id;
         }
         let plan = LockPlan::new(name.clone(), Some(value));
-        let ((mut done, taken), cluster) = (oneshot::channel(), self.cluster_handle());
+        let (mut done, taken) = oneshot::channel();
+        let cluster = self.cluster_handle();
         // Use a separate task, so that the queue entry is removed even if the client disconnects.
         tokio::spawn(async move {
             let _charge = charge;
@@ -187,7 +188,8 @@ impl Etcd {
     }
 
     pub(super) async fn observe(&self, request: LeaderRequest, sink: &Sink) -> Result<(), Status> {
-        let (mut observer, cluster) = (Observer::new(request.name), self.cluster_handle());
+        let mut observer = Observer::new(request.name);
+        let cluster = self.cluster_handle();
         loop {
             sink.account.wait_for_capacity().await;
             if let Some(leader) = observer.next(&cluster).await? {

@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_source_that_guesses_gets_ten_answers_a_second_and_slows_no_other() {
-        let (delays, now) = (LoginRateLimiter::default(), Instant::now());
+        let delays = LoginRateLimiter::default();
+        let now = Instant::now();
         let [guesser, other] = [1, 2].map(|last| Some(IpAddr::from([10, 0, 0, last])));
         let admitted =
             |at| (0..1000).filter(|_| delays.try_admit(guesser, false, at).is_ok()).count();
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn many_sources_take_bounded_memory() {
-        let (delays, now) = (LoginRateLimiter::default(), Instant::now());
+        let delays = LoginRateLimiter::default();
+        let now = Instant::now();
         let wrong = |number: u32| delays.try_admit(Some(number.to_be_bytes().into()), false, now);
         assert_eq!((0..4200).filter(|number| wrong(*number).is_ok()).count(), SOURCES_MAX + 61);
         assert_eq!(delays.debts.lock().unwrap().len(), SOURCES_MAX + 1);

@@ -69,7 +69,8 @@ impl Etcd {
     }
 
     pub(super) fn members(&self, at: &Connection, headers: &HeaderMap) -> MemberListResponse {
-        let (listener, reached) = (&*at.listener, reached_url(at, headers));
+        let listener = &*at.listener;
+        let reached = reached_url(at, headers);
         let member = |(id, url): (u64, &str)| {
             // A member is named after its advertised address. Without one, its name is `paxos`.
             let host = if listener.members.is_empty() {
@@ -78,7 +79,8 @@ impl Etcd {
                 url.split_once("://").map(|it| it.1)
             };
             let url = reached.as_deref().unwrap_or(url);
-            let (name, urls) = (host.unwrap_or("paxos").to_owned(), vec![url.to_owned()]);
+            let name = host.unwrap_or("paxos").to_owned();
+            let urls = vec![url.to_owned()];
             // A sidecar has no peer port, but some clients expect every member to have a peer URL.
             Member { id, name, peer_urls: urls.clone(), client_urls: urls }
         };
@@ -93,7 +95,8 @@ impl Etcd {
     ) -> Result<StatusResponse, Status> {
         let status = self.cluster.query(&self.tenant, Verb::Status, TIMEOUT).await?.json;
         let has_leader = !status["leader"].is_null();
-        let (bytes, slot) = (&status["store"]["bytes"], |name: &str| status[name].as_u64());
+        let bytes = &status["store"]["bytes"];
+        let slot = |name: &str| status[name].as_u64();
         let revision = slot("revision").unwrap_or(0).max(self.revision());
         Ok(StatusResponse {
             header: if revision > 0 { self.header_at(revision) } else { self.header() },
@@ -131,7 +134,8 @@ impl Etcd {
         let _permit = self.large_response_permit().await?;
         self.ensure_first_revision().await?;
         let mut pages = Pages::new(KeyRange::prefix(""), positive(request.revision));
-        let (cluster, mut hash) = (self.cluster_handle(), crc32c::crc32c(b"keys"));
+        let cluster = self.cluster_handle();
+        let mut hash = crc32c::crc32c(b"keys");
         while let Some(items) = pages.next(&cluster).await? {
             for item in items {
                 hash =

@@ -219,7 +219,8 @@ impl Etcd {
     pub(super) async fn monitor_quorum(self: Arc<Etcd>) {
         // `logged` is the last error code that was logged. `unserved` counts the timer ticks since
         // a request last reached a quorum.
-        let (mut logged, mut unserved) = (None, 0);
+        let mut logged = None;
+        let mut unserved = 0;
         let trying = async {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
@@ -263,7 +264,8 @@ impl Etcd {
 
     /// Waits for a concurrency permit, and then sends one request to the cluster.
     async fn send(&self, request: Request) -> Result<Response, Failure> {
-        let (started, effect) = (Instant::now(), request.properties().effect);
+        let started = Instant::now();
+        let effect = request.properties().effect;
         let needs_quorum = !matches!(effect, Effect::Query(Consistency::Local));
         let mut write = matches!(effect, Effect::Write { .. }).then(|| self.series.begin_write());
         let sending = async {
@@ -367,7 +369,8 @@ impl Etcd {
         floor.raise_to(revision);
         // etcd's cluster id has 64 bits, so use the last 16 hex digits of this cluster's id.
         let id = floor.cluster.get().and_then(|id| u128::from_str_radix(id, 16).ok());
-        let (cluster_id, revision) = (id.unwrap_or(1) as u64, revision.cast_signed());
+        let cluster_id = id.unwrap_or(1) as u64;
+        let revision = revision.cast_signed();
         Some(Header { cluster_id, member_id: self.member_id(), revision, raft_term: RAFT_TERM })
     }
 

@@ -118,8 +118,8 @@ impl EtcdMetrics {
                 .filter_map(|it| store_in(&it["status"]))
                 .min_by_key(|(_, limit)| *limit);
         }
-        let (mut seen, leadership) =
-            (self.seen(), Some(["leader", "ballot"].map(|it| status[it].clone())));
+        let mut seen = self.seen();
+        let leadership = Some(["leader", "ballot"].map(|it| status[it].clone()));
         seen.store = store;
         if status["leader"].is_string() && seen.leadership != leadership {
             (seen.leadership, seen.leaders) = (leadership, seen.leaders + 1);
@@ -131,7 +131,8 @@ impl EtcdMetrics {
         self.first_poll.get_or_init(|| self.refresh(cluster)).await;
         self.scraped.notify_one();
         let Seen { leaders, store, .. } = *self.seen();
-        let ((bytes, limit), failed) = (store.unzip(), self.failed_writes.load(Relaxed));
+        let (bytes, limit) = store.unzip();
+        let failed = self.failed_writes.load(Relaxed);
         let resident = resident_bytes().map(i64::cast_unsigned);
         let mut page = String::new();
         for (name, help, value) in [

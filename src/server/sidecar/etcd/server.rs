@@ -194,8 +194,10 @@ impl Drop for InUse {
 
 /// Accepts connections until the drain begins, and then waits until they have closed.
 pub(super) async fn serve<L: IdentifyingListener>(listener: L, state: ListenerState) {
-    let (connections, state) = (Arc::clone(&state.connections), Arc::new(state));
-    let (etcd, stop) = (&state.etcd, &state.etcd.drain.begun);
+    let connections = Arc::clone(&state.connections);
+    let state = Arc::new(state);
+    let etcd = &state.etcd;
+    let stop = &state.etcd.drain.begun;
     loop {
         let accepting = listener.accept();
         let stream = match stop.run_until_cancelled(accepting).await {

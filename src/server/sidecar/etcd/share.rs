@@ -54,19 +54,23 @@ impl UserResources {
         let reserve = reserve_bytes(listener.waits.connections_max());
         let requests = etcd.requests.child(REQUESTS.connection, reserve);
         let responses = etcd.responses.child(RESPONSES.connection, reserve);
-        let (watched, protected) = (CancellationToken::new(), CancellationToken::new());
+        let watched = CancellationToken::new();
+        let protected = CancellationToken::new();
         // Close the connection gracefully if its user is removed, or it is evicted.
         if etcd.user.is_some() {
             let keeping = hold_permit(Arc::clone(listener), Arc::clone(&etcd), protected.clone());
-            let (closing, removed) = (closing.clone(), etcd.removed.clone());
+            let closing = closing.clone();
+            let removed = etcd.removed.clone();
             tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
                 removed.run_until_cancelled(keeping).await;
                 closing.cancel();
             }));
         }
         // Abort the connection if its client stalls while the sidecar is out of response memory.
-        let (unread, all) = (Arc::clone(&responses), Arc::clone(&listener.etcd.responses));
-        let (tenant, abort) = (etcd.tenant.clone(), abort.clone());
+        let unread = Arc::clone(&responses);
+        let all = Arc::clone(&listener.etcd.responses);
+        let tenant = etcd.tenant.clone();
+        let abort = abort.clone();
         tokio::spawn(watched.clone().run_until_cancelled_owned(async move {
             unread.stalled(reserve, STALL_MAX, || !all.has_capacity()).await;
             Activity::of(&tenant).evicted(Resource::Buffers);

@@ -48,7 +48,8 @@ pub(super) struct TlsListener {
 
 impl TlsListener {
     pub(super) fn start(listener: TcpPort, trust: watch::Receiver<LoadedTls>) -> TlsListener {
-        let ((sender, finished), mut tasks) = (mpsc::channel(1), JoinSet::new());
+        let (sender, finished) = mpsc::channel(1);
+        let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, trust.clone(), sender));
         TlsListener { finished: Mutex::new(finished), trust, _tasks: tasks }
     }
@@ -71,8 +72,8 @@ async fn accept(
         };
         let Ok(client) = stream.peer_addr() else { continue };
         let permit = handshakes.enter(source_of(client.ip()));
-        let (acceptor, finished) =
-            (TlsAcceptor::from(Arc::clone(&trust.borrow().config)), finished.clone());
+        let acceptor = TlsAcceptor::from(Arc::clone(&trust.borrow().config));
+        let finished = finished.clone();
         let handshake = async move {
             match acceptor.accept(stream).await {
                 Ok(stream) => _ = finished.send(stream).await,

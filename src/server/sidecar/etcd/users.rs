@@ -105,7 +105,8 @@ fn parse(Entry { key, node, .. }: &Entry) -> Result<(Delegation, Option<PathBuf>
     let Value::Map(fields) = &node.value else {
         return Err("expected {rights: RIGHTS} or {rights: RIGHTS, password_file: FILE}".to_owned());
     };
-    let (mut rights, mut file) = (None, None);
+    let mut rights = None;
+    let mut file = None;
     for field in fields {
         let target = match field.key.as_str() {
             "rights" if rights.is_none() => &mut rights,
@@ -160,7 +161,8 @@ async fn with_passwords(
     entries: &Entries,
     before: &UserMap,
 ) -> (BTreeMap<String, UserEntry>, Option<String>) {
-    let (mut users, mut fault) = (BTreeMap::new(), None);
+    let mut users = BTreeMap::new();
+    let mut fault = None;
     for (name, (delegation, password_file, line)) in entries {
         let mut listed = UserEntry { delegation: delegation.clone(), login: None };
         if let Some(path) = password_file {
@@ -252,7 +254,8 @@ impl Users {
     /// Installs a new user list. Cancels the calls of users whose entry changed, and closes the
     /// connections of users who were removed.
     fn install(&self, listed: BTreeMap<String, UserEntry>) {
-        let (before, mut all) = (self.all.load_full(), UserMap::new());
+        let before = self.all.load_full();
+        let mut all = UserMap::new();
         let is_kept = |name: &String| listed.get(name) == before.get(name).map(|(it, _)| it);
         if before.keys().chain(listed.keys()).all(is_kept) {
             return;

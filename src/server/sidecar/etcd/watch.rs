@@ -100,7 +100,8 @@ pub(super) async fn serve(
         progress,
         is_requested_again,
     };
-    let (mut is_open, mut timer) = (true, tokio::time::interval(PROGRESS_PAUSE));
+    let mut is_open = true;
+    let mut timer = tokio::time::interval(PROGRESS_PAUSE);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let may_retry = !stream.starved.is_empty() && stream.retrying.len() < RETRIES_MAX;
@@ -140,7 +141,8 @@ impl Stream<'_> {
         if let Some(plan) = request.create_request {
             let created = self.create(plan, input).await?;
             let (id, revision) = created.clone().unwrap_or((NO_WATCH, self.etcd.revision()));
-            let (canceled, cancel_reason) = (created.is_err(), created.err().unwrap_or_default());
+            let canceled = created.is_err();
+            let cancel_reason = created.err().unwrap_or_default();
             let message = self.message(id, revision);
             self.sink.send(&WatchResponse { created: true, canceled, cancel_reason, ..message })?;
         } else if let Some(cancel) = request.cancel_request {

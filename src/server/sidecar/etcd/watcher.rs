@@ -85,7 +85,9 @@ impl Watcher {
         // and a client could send a very long one.
         plan.filters =
             [NO_PUT, NO_DELETE].into_iter().filter(|it| plan.filters.contains(it)).collect();
-        let (watcher, from, previous) = (rand::random(), Position::at(start), plan.prev_kv);
+        let watcher = rand::random();
+        let from = Position::at(start);
+        let previous = plan.prev_kv;
         Watcher {
             poll: Poll { watcher, keys, from, previous, wait_millis: 0 },
             origin,
@@ -161,7 +163,8 @@ impl Watcher {
         let is_wanted = |event: &Event| {
             !self.plan.filters.contains(if event.item.is_some() { &NO_PUT } else { &NO_DELETE })
         };
-        let (mut messages, mut bytes) = (Vec::<Vec<etcd::Event>>::new(), 0);
+        let mut messages = Vec::<Vec<etcd::Event>>::new();
+        let mut bytes = 0;
         for event in events.into_iter().filter(is_wanted).map(translated) {
             if messages.is_empty() || bytes >= FRAGMENT_BYTES {
                 messages.push(Vec::new());

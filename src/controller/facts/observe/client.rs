@@ -88,7 +88,11 @@ impl NodeClient {
         if !keys.is_trusted(CaRole::Operator, &certificate) {
             let message = "the operator's certificate in this keys directory is revoked, or its CA \
                 was replaced";
-            let hint = ctl_hint!("issue a new one: {}", "keys renew");
+            let hint = ctl_hint!(
+                "issue a new one: {}; if the operator CA's key is in no copy that you have: {}",
+                "keys renew",
+                "keys repair"
+            );
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

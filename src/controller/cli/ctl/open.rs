@@ -61,7 +61,8 @@ pub(super) fn split(
 /// Refuses a positional argument that Ansible would run, unless it is clearly meant as the
 /// inventory. `option` is the value of `-i` or `PAXOS_INVENTORY`.
 fn check_argument(path: &Path, option: Option<&Path>) -> Result<(), Failure> {
-    if option == Some(path) {
+    let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    if option.is_some_and(|option| resolved(option) == resolved(path)) {
         return Ok(());
     }
     let reason = if is_program(path, b"\x7fELF") {

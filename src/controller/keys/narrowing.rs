@@ -112,7 +112,10 @@ impl ClusterKeys {
             "cannot tell which key {name} uses, because the hosts' records of its certificate \
              disagree or have expired"
         );
-        Err(Failure::usage(message, "ask for the public key, and pass it with --public-key"))
+        let hint = format!(
+            "pass the public key with --public-key, or use the keys directory that issued {name}"
+        );
+        Err(Failure::usage(message, hint))
     }
 
     /// Returns the certificate among `on_hosts` with which another copy of the directory has

@@ -1,9 +1,8 @@
 //! Checks the Grafana dashboards, the Prometheus rules and the runbooks against each other and
 //! against the metrics.
 //!
-//! The list of metrics comes from the reference pages `metrics.md` and `sidecar-metrics.md`, which
-//! other tests compare with the code. `scripts/monitoring` checks on a real cluster that the
-//! queries return data.
+//! The list of metrics comes from the reference page `metrics.md`, which other tests compare with
+//! the code. `scripts/monitoring` checks on a real cluster that the queries return data.
 
 mod promql;
 
@@ -106,7 +105,9 @@ fn panels(dashboards: &[(String, Value)]) -> Vec<(String, &Value)> {
 /// Returns the type and the labels of each metric, by name.
 fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
     let page = read("docs/reference/metrics.md");
-    let rows = page.lines().filter(|line| line.starts_with("| `paxos_"));
+    let (node_part, sidecar_part) =
+        page.split_once("\n## Metrics of a sidecar\n").expect("the page covers sidecars");
+    let rows = node_part.lines().filter(|line| line.starts_with("| `paxos_"));
     let mut metrics: BTreeMap<_, _> = rows
         .map(|row| {
             let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
@@ -116,9 +117,8 @@ fn metrics() -> BTreeMap<String, (String, BTreeSet<String>)> {
         })
         .collect();
     assert!(metrics.len() > 80, "the metrics were not found");
-    // The sidecar page does not list metric types, so infer them from the names.
-    let page = read("docs/reference/sidecar-metrics.md");
-    let names = page.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    // The table for sidecars does not list metric types, so infer them from the names.
+    let names = sidecar_part.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     metrics.extend(names.filter(|name| name.starts_with("paxos_sidecar_")).map(|name| {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         (name.to_owned(), (kind.to_owned(), BTreeSet::new()))

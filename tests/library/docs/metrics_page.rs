@@ -1,4 +1,4 @@
-//! Checks that the reference pages list exactly the metrics that a node and a sidecar export.
+//! Checks that the reference page lists exactly the metrics that a node and a sidecar export.
 
 use super::read;
 use crate::keys::node_files::NodeFiles;
@@ -11,7 +11,10 @@ use std::sync::Arc;
 
 const METRICS_PAGE: &str = "docs/reference/metrics.md";
 
-const SIDECAR_PAGE: &str = "docs/reference/sidecar-metrics.md";
+/// Returns the page's part about nodes, and its part about sidecars.
+fn parts(page: &str) -> (&str, &str) {
+    page.split_once("\n## Metrics of a sidecar\n").expect("the page has a section for sidecars")
+}
 
 #[derive(Debug, PartialEq)]
 struct Metric {
@@ -81,7 +84,10 @@ fn documented_metrics(page: &str) -> BTreeMap<String, Metric> {
 
 #[test]
 fn every_metric_is_described_with_its_type_and_labels() {
-    let (code, page) = (exported_metrics(), documented_metrics(&read(METRICS_PAGE)));
+    let text = read(METRICS_PAGE);
+    let (node_part, _) = parts(&text);
+    let code = exported_metrics();
+    let page = documented_metrics(node_part);
     let differs = |name: &&String| code.get(*name) != page.get(*name);
     let names: BTreeSet<&String> = code.keys().chain(page.keys()).filter(differs).collect();
     let lines = names.iter().map(|name| {
@@ -96,9 +102,9 @@ fn every_metric_is_described_with_its_type_and_labels() {
 fn every_metric_of_a_sidecar_is_described() {
     let code = to_prometheus(&sidecar::metrics::Metrics::default().render());
     let exported = code.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
-    let page = read(SIDECAR_PAGE);
-    let section = page.lines().skip_while(|line| *line != "## Metrics");
-    let rows = section.filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+    let page = read(METRICS_PAGE);
+    let (_, sidecar_part) = parts(&page);
+    let rows = sidecar_part.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
     let rows = rows.filter(|name| name.starts_with("paxos_sidecar_"));
     assert_eq!(rows.collect::<BTreeSet<_>>(), exported.collect::<BTreeSet<_>>());
 }

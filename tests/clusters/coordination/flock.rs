@@ -1,5 +1,5 @@
 //! Compares `paxos lock` with `flock`. The same shell scripts run under both tools, in bash and
-//! dash, with and without a terminal. `docs/reference/signals.md` lists the differences.
+//! dash, with and without a terminal. `docs/reference/locks.md` lists the differences.
 //!
 //! A script logs what it observes to file descriptor 3. It can use the functions of [`PRELUDE`],
 //! and these variables, which hold commands of the tool under test:

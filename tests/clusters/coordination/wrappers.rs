@@ -1,7 +1,7 @@
 //! Tests the *wrappers*: `paxos lock`, `elect`, `register` and `watch`, each of which runs a
 //! command that the user supplies.
 //!
-//! The expected behaviour is read from the table in `docs/reference/signals.md`. It has a row for
+//! The expected behaviour is read from the table in `docs/reference/locks.md`. It has a row for
 //! each situation (such as "the key is deleted") and a column for each wrapper. [`check_cell`] maps
 //! the text of a cell to a check, so a new row, wording or wrapper fails until it is added there.
 //!
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use support::skip::skip;
 use support::{Cluster, pause, poll_until};
 
-const SIGNALS_PAGE: &str = include_str!("../../../docs/reference/signals.md");
+const SIGNALS_PAGE: &str = include_str!("../../../docs/reference/locks.md");
 const CLI_REFERENCE: &str = include_str!("../../../docs/reference/cli.md");
 
 /// A command prefix that runs a program as PID 1 of a new PID namespace.

@@ -1,6 +1,6 @@
 //! Checks the `History` of one run against its `Plan`, which describes the cluster and the faults.
 //! It compares what the clients experienced with what the nodes reported, and with the *oracle*,
-//! which computes from the plan which quorums work. `docs/internals/testing.md` lists the rules.
+//! which computes from the plan which quorums work.
 //!
 //! This file checks the nodes, with one `check_` method per rule that returns the first violation.
 //! `claim_checks` checks exit codes, readiness endpoints and metrics, and `client_checks` checks

@@ -6,6 +6,7 @@
 
 use super::login_faults::LoginFaults;
 use super::pki::refusal::Refusal;
+use super::socket::Meter;
 use crate::telemetry::labelled::Labelled;
 use crate::telemetry::metrics::Metrics;
 use prometheus_client::metrics::counter::Counter as Handle;
@@ -112,6 +113,15 @@ impl Counters {
         metrics.register("peer_received_bytes", "bytes received from the member", received.clone());
     }
 
+    /// Returns a meter for a connection with `peer`.
+    pub(super) fn meter(self: &Arc<Counters>, peer: &str) -> Arc<dyn Meter> {
+        Arc::new(Traffic {
+            sent: self.labelled.sent.of(peer),
+            received: self.labelled.received.of(peer),
+            counters: Arc::clone(self),
+        })
+    }
+
     /// Counts a rejected key or certificate.
     pub(super) fn refuse_login(&self, why: &Refusal) {
         self.refused_keys.increment();
@@ -144,22 +154,31 @@ impl Default for LabelledCounters {
 }
 
 impl LabelledCounters {
-    /// Returns the byte counters for connections with `peer`.
-    pub(super) fn traffic(&self, peer: &str) -> Traffic {
-        Traffic { sent: self.sent.of(peer), received: self.received.of(peer) }
-    }
-
     pub(super) fn received_from(&self, peer: &str) -> u64 {
         self.received.of(peer).get()
     }
 }
 
-/// Counts the bytes on the wire between this node and one peer, over all connections. Clones share
-/// the same counters.
-#[derive(Debug, Clone)]
-pub(super) struct Traffic {
-    pub(super) sent: Handle,
-    pub(super) received: Handle,
+/// Adds one connection's traffic to the counters for its peer.
+#[derive(Debug)]
+struct Traffic {
+    sent: Handle,
+    received: Handle,
+    counters: Arc<Counters>,
+}
+
+impl Meter for Traffic {
+    fn sent(&self, bytes: usize) {
+        self.sent.inc_by(bytes as u64);
+    }
+
+    fn received(&self, bytes: usize) {
+        self.received.inc_by(bytes as u64);
+    }
+
+    fn rekeyed(&self) {
+        self.counters.rekeys.increment();
+    }
 }
 
 #[cfg(test)]

@@ -22,10 +22,9 @@
 //! Outgoing data is copied into the write buffer only when the network cannot keep up. Each thread
 //! has one spare read buffer, which a connection borrows until russh has consumed the data in it.
 
-use super::counters::Traffic;
 use super::when_woken::{WhenWoken, when_woken};
-use crate::tenants::buffers::{BufferBudget, ConnectionBudget, Reservation};
 use std::cell::Cell;
+use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -80,15 +79,29 @@ impl Upload {
     }
 }
 
+/// Receives reports of the resources that a connection uses. Each method ignores its report by
+/// default.
+pub trait Meter: fmt::Debug + Send + Sync {
+    /// Reports bytes that were written to the network.
+    fn sent(&self, _bytes: usize) {}
+
+    /// Reports bytes that were read from the network.
+    fn received(&self, _bytes: usize) {}
+
+    /// Reports the new size of the write buffer.
+    fn buffered(&self, _bytes: usize) {}
+
+    /// Reports a new key exchange on a connection that this end has dialled.
+    fn rekeyed(&self) {}
+}
+
 /// A handle for throttling, aborting and metering a connection from outside russh.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SocketControl {
     /// The pause between reads, in milliseconds.
     throttle: Arc<AtomicU32>,
     abort: CancellationToken,
-    traffic: Arc<OnceLock<Traffic>>,
-    /// The connection's memory budget, which is set once a user has logged in.
-    holder: Arc<OnceLock<ConnectionBudget>>,
+    meter: Arc<OnceLock<Arc<dyn Meter>>>,
     pub(super) upload: Upload,
 }
 
@@ -115,29 +128,26 @@ impl SocketControl {
         self.abort.clone().drop_guard()
     }
 
-    /// Starts counting the connection's sent and received bytes in `traffic`.
-    pub(super) fn count(&self, traffic: Traffic) {
-        let _counted_already = self.traffic.set(traffic);
-    }
-
-    /// Starts charging the connection's memory to `user`.
-    pub(super) fn hold_for(&self, user: &str, holdings: &Arc<BufferBudget>) {
-        self.holder.get_or_init(|| holdings.register(user, self.abort.clone()));
-    }
-
-    pub(super) fn holder(&self) -> ConnectionBudget {
-        self.holder.get().cloned().unwrap_or_default()
+    /// Starts reporting to `meter`. A connection keeps its first meter.
+    pub(super) fn report_to(&self, meter: Arc<dyn Meter>) {
+        let _has_a_meter = self.meter.set(meter);
     }
 
     fn sent(&self, bytes: usize) {
-        if let Some(traffic) = self.traffic.get() {
-            traffic.sent.inc_by(bytes as u64);
+        if let Some(meter) = self.meter.get() {
+            meter.sent(bytes);
         }
     }
 
     fn received(&self, bytes: usize) {
-        if let Some(traffic) = self.traffic.get() {
-            traffic.received.inc_by(bytes as u64);
+        if let Some(meter) = self.meter.get() {
+            meter.received(bytes);
+        }
+    }
+
+    fn buffered(&self, bytes: usize) {
+        if let Some(meter) = self.meter.get() {
+            meter.buffered(bytes);
         }
     }
 
@@ -159,8 +169,6 @@ pub(super) struct Socket<S> {
     unsent: Vec<u8>,
     unsent_from: usize,
     unsent_max: usize,
-    /// Charges the write buffer (`unsent`) to the connection's memory budget while it holds data.
-    held: Option<Reservation>,
     control: SocketControl,
     abort: WhenWoken<WaitForCancellationFutureOwned>,
     pause: Option<Pin<Box<Sleep>>>,
@@ -183,7 +191,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             unsent: Vec::new(),
             unsent_from: 0,
             unsent_max,
-            held: None,
             control,
             abort,
             pause: None,
@@ -199,6 +206,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     /// Writes buffered data to the stream, and returns `Ready` once the buffer is empty. On
     /// `Pending`, the stream has registered the waker.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.unsent.is_empty() {
+            return Poll::Ready(Ok(()));
+        }
         while self.unsent_bytes() > 0 {
             let rest = &self.unsent[self.unsent_from..];
             let written = ready!(Pin::new(&mut self.stream).poll_write(context, rest))?;
@@ -209,7 +219,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             self.control.upload.advance();
             self.unsent_from += written;
         }
-        (self.unsent_from, self.held) = (0, None);
+        self.unsent_from = 0;
+        self.control.buffered(0);
         if self.unsent.capacity() > KEPT_CAPACITY_BYTES {
             self.unsent = Vec::new();
         } else {
@@ -227,7 +238,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         }
         let taken = bytes.len().min(self.unsent_max - self.unsent_bytes());
         self.unsent.extend_from_slice(&bytes[..taken]);
-        self.held.get_or_insert_with(|| self.control.holder().hold(0)).set(self.unsent.len());
+        self.control.buffered(self.unsent.len());
         taken
     }
 
@@ -329,6 +340,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
             _ => {}
         }
         stuck
+    }
+}
+
+impl<S> Drop for Socket<S> {
+    fn drop(&mut self) {
+        if !self.unsent.is_empty() {
+            self.control.buffered(0);
+        }
     }
 }
 

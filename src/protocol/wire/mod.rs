@@ -21,6 +21,7 @@
 pub mod agent_frame;
 pub mod build;
 pub mod client_request;
+mod condition;
 pub mod error;
 mod event_frame;
 mod flat;

@@ -15,11 +15,11 @@
 //! The server first sends a `Hello` frame, called the [`greeting`].
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
+use super::condition::WireCondition;
 use super::error::{Code, Failure};
 use super::event_frame::EventsFields;
 use super::flat::{self, flat_struct};
 use super::frame::{FrameKind, HEADER_BYTES, frame_header};
-use super::log::command::WireCondition;
 use super::mirrors::{PollMirror, RequestMirror, ResponseMirror};
 use super::words::request::TIMEOUT_MAX;
 use super::{DecodeError, decode, encode, share, split};

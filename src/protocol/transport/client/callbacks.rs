@@ -7,10 +7,10 @@
 use super::HostCheck;
 use super::channel::{ChannelEvent, Inbox};
 use super::revoked_hosts::RevokedHosts;
-use crate::transport::counters::Counters;
 use crate::transport::pki::identity;
 use crate::transport::pki::live::DialledHost;
 use crate::transport::pki::refusal::Refusal;
+use crate::transport::socket::Meter;
 use bytes::Bytes;
 use russh::client::{ChannelOpenHandle, DisconnectReason, Handler, Msg, Session};
 use russh::keys::PublicKeyOrCertificate;
@@ -36,8 +36,8 @@ pub(crate) struct Shared {
     host_rejection: Mutex<Option<String>>,
     /// The text of the host's SSH disconnect message.
     disconnect_message: OnceLock<String>,
-    /// The transport's counters, which the handler uses to count SSH key re-exchanges.
-    pub(crate) counters: OnceLock<Arc<Counters>>,
+    /// Counts the key exchanges after the login.
+    pub(crate) meter: OnceLock<Arc<dyn Meter>>,
     /// Why the connection closed. It is set before `closed` is cancelled.
     close_reason: Mutex<Option<String>>,
     pub(crate) closed: CancellationToken,
@@ -173,9 +173,9 @@ impl Handler for Callbacks {
         _names: &Names,
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
-        // `counters` is only set after the login, so the initial key exchange is not counted.
-        if let Some(counters) = self.shared.counters.get() {
-            counters.rekeys.increment();
+        // `meter` is only set after the login, so the initial key exchange is not counted.
+        if let Some(meter) = self.shared.meter.get() {
+            meter.rekeyed();
         }
         Ok(())
     }

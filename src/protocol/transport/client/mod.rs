@@ -23,9 +23,8 @@ pub mod terminal;
 pub mod unused_login;
 
 use super::RENEWAL_SUBSYSTEM;
-use super::counters::Counters;
 use super::settings::{Settings, WINDOW_BYTES};
-use super::socket::{Socket, SocketControl};
+use super::socket::{Meter, Socket, SocketControl};
 use crate::transport::pki::live::{DialledHost, LiveTrust};
 use crate::wire::show::escape::printable;
 use callbacks::{Callbacks, Shared};
@@ -463,10 +462,10 @@ impl Connection {
         let _gone = self.handle.disconnect(Disconnect::ByApplication, "", "").await;
     }
 
-    /// Starts recording this connection's traffic and re-keys in the metrics, as a link to `peer`.
-    pub(super) fn count(&self, counters: &Arc<Counters>, peer: &str) {
-        self.control.count(counters.labelled.traffic(peer));
-        let _counted_already = self.shared.counters.set(Arc::clone(counters));
+    /// Starts reporting this connection's traffic and key exchanges to `meter`.
+    pub(super) fn report_to(&self, meter: Arc<dyn Meter>) {
+        self.control.report_to(Arc::clone(&meter));
+        let _has_a_meter = self.shared.meter.set(meter);
     }
 
     /// Sends a request containing `padding` and waits for the response, which confirms that the

@@ -233,7 +233,7 @@ impl LinkContext {
         let changes = self.trust.changes();
         let keys = self.keys.load_full();
         let (connection, endpoint) = self.log_in(address, mode, settings).await?;
-        connection.count(&self.counters, &address.name);
+        connection.report_to(self.counters.meter(&address.name));
         let greeting = self.greet(&connection, address.id, subsystem);
         match tokio::time::timeout(settings.dial_timeout, greeting).await {
             Ok(Ok((channel, presence))) => {

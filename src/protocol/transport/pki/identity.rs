@@ -82,7 +82,7 @@ impl Principal {
 
     /// Returns the name of an SSH client as `paxos users` shows it.
     pub(crate) fn tenant_name(&self) -> String {
-        crate::tenants::person_name(&self.label()).to_owned()
+        crate::store::tenant::person_name(&self.label()).to_owned()
     }
 }
 

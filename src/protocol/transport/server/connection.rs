@@ -22,6 +22,7 @@ use super::terminal::{Terminal, to_screen};
 use super::window_reserve::{WindowReserve, is_needed_for};
 use crate::telemetry::log::{debug, warn};
 use crate::telemetry::throttle::throttled;
+use crate::tenants::buffers::{ConnectionBudget, Reservation};
 use crate::tenants::person_name;
 use crate::transport::peers::gossip::GOSSIP_SUBSYSTEM;
 use crate::transport::peers::inbound::{Link, loggable};
@@ -29,7 +30,7 @@ use crate::transport::pki::delegation::Delegation;
 use crate::transport::pki::identity::{Principal, Refusal};
 use crate::transport::pki::live::{ClientLogin, Credential};
 use crate::transport::settings::WINDOW_BYTES;
-use crate::transport::socket::SocketControl;
+use crate::transport::socket::{Meter, SocketControl};
 use crate::transport::{Lane, RENEWAL_SUBSYSTEM, RPC_SUBSYSTEM, SAMPLE_SUBSYSTEM};
 use russh::keys::ssh_key::{Certificate, HashAlg};
 use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPublicKey};
@@ -37,14 +38,26 @@ use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Sig};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
+
+/// Charges the write buffer of a user's socket to the connection's memory budget.
+#[derive(Debug)]
+struct WriteBuffer(Mutex<Reservation>);
+
+impl Meter for WriteBuffer {
+    fn buffered(&self, bytes: usize) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).set(bytes);
+    }
+}
 
 pub(crate) struct SshHandler {
     context: Arc<ServerContext>,
     source: SocketAddr,
     permit: ConnectionPermit,
     control: SocketControl,
+    /// The memory budget of the connection, which applies once a user has logged in.
+    budget: ConnectionBudget,
     known: CurrentLogin,
     principal: Option<Principal>,
     /// The accepted login. It is moved to `known` when russh completes the authentication.
@@ -70,6 +83,7 @@ impl SshHandler {
             source,
             permit,
             control,
+            budget: ConnectionBudget::default(),
             known,
             principal: None,
             login: None,
@@ -149,7 +163,7 @@ impl SshHandler {
         let has_reserve = is_text && is_needed_for(session.remote_sshid());
         let shortcut = terminal.is_none().then(|| shortcut_to(&write, has_reserve));
         let (mut opened, far) =
-            ExecSession::open(principal, self.source, request, pty, self.control.holder());
+            ExecSession::open(principal, self.source, request, pty, self.budget.clone());
         opened.output.variables = channel.variables;
         opened.output.login_period = Some(self.login_period.clone());
         opened.output.set_shortcut(shortcut.clone());
@@ -304,10 +318,13 @@ impl Handler for SshHandler {
             self.context.counters.connections_refused.increment();
             return session.disconnect(Disconnect::TooManyConnections, &reason, "");
         }
-        user.inspect(|user| self.control.hold_for(user, &self.context.holdings));
+        if let Some(user) = user {
+            self.budget = self.context.holdings.register(user, self.control.abort_token());
+            self.control.report_to(Arc::new(WriteBuffer(Mutex::new(self.budget.hold(0)))));
+        }
         if let Some(login) = self.login.take() {
             if let Some(name) = self.context.trust.load().member(&login.principal) {
-                self.control.count(self.context.counters.labelled.traffic(name));
+                self.control.report_to(self.context.counters.meter(name));
             }
             self.known.set(login);
         }

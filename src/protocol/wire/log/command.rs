@@ -15,6 +15,7 @@ use crate::store::leases::scope::{LoginName, Requester, Scope, Span};
 use crate::store::operation::{Command, Operation};
 use crate::store::request::Request;
 use crate::store::txn::Attach;
+use crate::wire::condition::WireCondition;
 use crate::wire::flat::{self, Flat, flat_struct};
 use crate::wire::mirrors::RequestMirror;
 use crate::wire::{DecodeError, decode, encode, share, split};
@@ -23,7 +24,6 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const COMMAND: &str = "command";
-const CONDITION: &str = "condition";
 
 /// The format version of client commands.
 const COMMAND_VERSION: u8 = 1;
@@ -44,12 +44,6 @@ const DELETE_BY: u8 = 9;
 /// A write request of any type, with the client's login name and the key ranges that the client may
 /// write. Requires cluster version 5.
 const SCOPED_REQUEST: u8 = 10;
-
-// The kinds of `WireCondition`.
-const ALWAYS: u8 = 0;
-const ABSENT: u8 = 1;
-const VALUE: u8 = 2;
-const REVISION: u8 = 3;
 
 /// The first byte of an envelope: MessagePack's marker for an array of five elements.
 const ENVELOPE_MARKER: u8 = 0x95;
@@ -76,11 +70,6 @@ impl Envelope<'_> {
         }
     }
 }
-
-/// Fields: kind of condition, expected value (empty if unused), expected revision (0 if unused).
-#[derive(Serialize, Deserialize)]
-pub(crate) struct WireCondition<'a>(u8, #[serde(with = "serde_bytes")] &'a [u8], u64);
-flat_struct!(WireCondition<'a>: 0 1 2);
 
 /// Fields: envelope, nonce (big-endian).
 #[derive(Serialize, Deserialize)]
@@ -385,33 +374,6 @@ fn check_write(request: &Request) -> Result<(), DecodeError> {
 fn estimated_size(command: &Command) -> usize {
     let names = command.principal.len() + command.request_id.as_ref().map_or(0, String::len);
     OVERHEAD_BYTES + names + user_of(command).len() + command.operation.bytes()
-}
-
-impl<'a> From<&'a Condition> for WireCondition<'a> {
-    fn from(condition: &'a Condition) -> WireCondition<'a> {
-        match condition {
-            Condition::Always => WireCondition(ALWAYS, &[], 0),
-            Condition::Absent => WireCondition(ABSENT, &[], 0),
-            Condition::Value(value) => WireCondition(VALUE, value, 0),
-            Condition::Revision(revision) => WireCondition(REVISION, &[], *revision),
-        }
-    }
-}
-
-impl WireCondition<'_> {
-    pub(crate) fn check(self, input: &Bytes) -> Result<Condition, DecodeError> {
-        let WireCondition(kind, value, revision) = self;
-        match (kind, value, revision) {
-            (ALWAYS, [], 0) => Ok(Condition::Always),
-            (ABSENT, [], 0) => Ok(Condition::Absent),
-            (VALUE, value, 0) => Ok(Condition::Value(share(input, value))),
-            (REVISION, [], revision) => Ok(Condition::Revision(revision)),
-            (ALWAYS..=REVISION, ..) => {
-                Err(DecodeError::invalid(CONDITION, "its operand does not match its kind"))
-            }
-            (found, ..) => Err(DecodeError::Kind { what: CONDITION, found }),
-        }
-    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::paxos::ballot::{NodeId, Slot};
 use crate::paxos::configuration::ConfigurationNumber;
 use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::wire::error::{Code, Failure};
+use crate::wire::show::answer::MembersChanged;
 use crate::wire::{DecodeError, decode, encode, split};
 use serde::{Deserialize, Serialize};
 
@@ -81,25 +82,6 @@ pub struct MemberSpace {
     pub store_bytes_max: u64,
     /// Whether the node's disk has enough free space for the next log segment.
     pub has_disk: bool,
-}
-
-/// The result of a membership change that has taken effect.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MembersChanged {
-    /// The configuration that contains the change.
-    pub configuration: ConfigurationNumber,
-    /// The name of a member that has become a learner, but must be restarted before it stores data.
-    pub restart: Option<String>,
-}
-
-impl MembersChanged {
-    /// Formats the result as human-readable text.
-    pub fn to_text(&self) -> String {
-        let restart = self.restart.as_ref();
-        let restart =
-            restart.map(|node| format!("restart {node} so that it starts storing data\n"));
-        format!("configuration {}\n{}", self.configuration.0, restart.unwrap_or_default())
-    }
 }
 
 /// The state of a membership change at the leader.

@@ -12,16 +12,35 @@ use super::report::{self, HealthReport, JsonId, MemberReport, SnapshotReport, St
 use super::settings_report::{ChangesReport, SettingHelp, SettingsReport};
 use super::trace::TraceReport;
 use super::users::UsersReport;
+use crate::paxos::configuration::ConfigurationNumber;
 use crate::store::range::{Item, LeaseId};
 pub use crate::store::request::{Page, Record};
 use crate::store::request::{Request, Response};
 use crate::wire::error::{Code, Failure};
-use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::words::request::Format;
 use bytes::Bytes;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::collections::BTreeMap;
 use std::io::Write;
+
+/// The result of a membership change that has taken effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MembersChanged {
+    /// The configuration that contains the change.
+    pub configuration: ConfigurationNumber,
+    /// The name of a member that has become a learner, but must be restarted before it stores data.
+    pub restart: Option<String>,
+}
+
+impl MembersChanged {
+    /// Formats the result as human-readable text.
+    pub fn to_text(&self) -> String {
+        let restart = self.restart.as_ref();
+        let restart =
+            restart.map(|node| format!("restart {node} so that it starts storing data\n"));
+        format!("configuration {}\n{}", self.configuration.0, restart.unwrap_or_default())
+    }
+}
 
 /// The result of a successful command.
 #[derive(Debug, Clone, PartialEq)]

@@ -27,9 +27,9 @@ use crate::transport::server::session::{Attachment, ExecRequest, ExecSession, Ou
 use crate::wire::client_request::ClientRequest;
 use crate::wire::error::Failure;
 use crate::wire::frame::{FrameDecoder, FrameKind};
-use crate::wire::peer::member_call::MembersChanged;
 use crate::wire::peer::store_call::Found;
 use crate::wire::rpc;
+use crate::wire::show::answer::MembersChanged;
 use crate::wire::show::answer::Record;
 use bytes::Bytes;
 use std::sync::{Arc, Mutex, Weak};

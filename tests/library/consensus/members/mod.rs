@@ -27,7 +27,7 @@ use paxos_ssh_protocol::store::versions::SERVING_VERSION;
 use paxos_ssh_protocol::telemetry::metrics::ConsensusMetrics;
 use paxos_ssh_protocol::wire::error::{Code, Failure};
 use paxos_ssh_protocol::wire::peer::envelope::{decode_peer, encode_peer};
-use paxos_ssh_protocol::wire::peer::member_call::MembersChanged;
+use paxos_ssh_protocol::wire::show::answer::MembersChanged;
 use paxos_ssh_server::config::TimeoutBounds;
 use paxos_ssh_server::disk::files::Kernel;
 use paxos_ssh_server::disk::log::memory::{MemoryDisk, MemoryLog};

@@ -18,7 +18,7 @@ mod measure;
 
 use measure::{FILLING, To, connect, fill, from_environment, measure, pids};
 use paxos_ssh_controller::tools::bench::loops::Kind;
-use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_interface::command::words::request::Consistency;
 use std::time::{Duration, Instant};
 use support::Cluster;
 use support::failover::{self, Pauses};

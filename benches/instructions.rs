@@ -24,7 +24,7 @@ use measure::grpc::{EtcdClient, Tls, as_sidecar};
 use measure::watchers;
 use measure::{KEYS, To, connect, fill};
 use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
-use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_interface::command::words::request::Consistency;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -4,15 +4,15 @@
 //! `TMPDIR`, which must be on a real disk for meaningful results.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload, Vote};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered};
-use paxos_ssh_protocol::telemetry::metrics::LogMetrics;
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::message::{Entry, Payload, Vote};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::{LogPosition, Record, Recovered};
 use paxos_ssh_server::disk::log::{DiskLog, open};
 use paxos_ssh_server::disk::{Log, LogEvent, LogOwner, watched};
+use paxos_ssh_server::telemetry::metrics::LogMetrics;
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

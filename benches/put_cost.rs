@@ -18,7 +18,7 @@ mod measure;
 use measure::{FILLING, KEYS, To, connect, fill, from_environment, measure_keys, pids};
 use measure::{of_process, user_and_kernel_time};
 use paxos_ssh_controller::tools::bench::loops::Kind;
-use paxos_ssh_protocol::wire::words::request::Consistency::Linearizable;
+use paxos_ssh_interface::command::words::request::Consistency::Linearizable;
 use std::fs;
 use std::time::Duration;
 use support::Cluster;

@@ -15,7 +15,7 @@ mod measure;
 
 use measure::{NodeClient, To, connect, fill_keys, from_environment, measure_keys, pids};
 use paxos_ssh_controller::tools::bench::loops::Kind;
-use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_interface::command::words::request::Consistency;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::time::Duration;
 use support::relay::Relay;

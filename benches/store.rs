@@ -6,22 +6,22 @@
 //! loaded.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::internal::wire::encode_command;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::engine::Engine;
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_core::codec::command::decode_command;
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::engine::Engine;
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use paxos_ssh_server::disk::files::Kernel;
 use paxos_ssh_server::disk::snapshots::thread::open_stepped;
 use paxos_ssh_server::disk::snapshots::{Snapshot, SnapshotEvent, SnapshotHead, Snapshots};
+use paxos_ssh_server::internal::node::encode_command;
 use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;

@@ -1111,7 +1111,7 @@ SEND_FLAGS = getattr(socket, "MSG_NOSIGNAL", 0)
 READ_BYTES = 1 << 16
 ERROR_BYTES = 4096
 
-# A chunk on a local socket has a type, a length and a payload. See src/protocol/wire/local.rs.
+# A chunk on a local socket has a type, a length and a payload. See src/interface/wire/local.rs.
 CHUNK_HEADER = struct.Struct(">BI")
 CHUNK_BYTES_MAX = 1 << 20
 COMMAND, STDIN, STDIN_END, STDOUT, STDERR, EXIT = 1, 2, 3, 17, 18, 19

@@ -117,7 +117,7 @@
 
 #[cfg(feature = "programs")]
 const _: () = assert!(
-    !paxos_ssh_protocol::planted::ARE_COMPILED,
+    !paxos_ssh_core::planted::ARE_COMPILED,
     "the binaries must not contain planted bugs; build with --no-default-features"
 );
 

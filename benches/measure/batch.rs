@@ -2,8 +2,8 @@
 
 use crate::measure::{NodeClient, VALUE, key};
 use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
-use paxos_ssh_protocol::transport::client::{ChannelEvent, ExecChannel};
-use paxos_ssh_protocol::wire::error::Failure;
+use paxos_ssh_interface::transport::client::{ChannelEvent, ExecChannel};
+use paxos_ssh_interface::wire::error::Failure;
 use serde_json::Value;
 
 pub struct BatchClient {

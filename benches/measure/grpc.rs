@@ -8,7 +8,7 @@
 use crate::measure::{VALUE, key};
 use bytes::{BufMut, Bytes, BytesMut};
 use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
-use paxos_ssh_protocol::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::io;
 use std::path::PathBuf;
 use std::process::Command;

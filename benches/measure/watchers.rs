@@ -4,7 +4,7 @@ use crate::measure::VALUE;
 use paxos_ssh_client::{Client, KeyRange, Op, Txn, Watch};
 use paxos_ssh_controller::tools::bench::loops;
 use paxos_ssh_controller::tools::bench::loops::Kind;
-use paxos_ssh_protocol::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 use std::sync::Arc;
 use support::{COMMAND_TIMEOUT, Cluster};
 use tokio::sync::Barrier;

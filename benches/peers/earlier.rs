@@ -3,7 +3,7 @@
 
 use crate::measure::{FILLING, Row, To, connect, fill};
 use crate::{LINES, WORKS, compare, coordination, etcd_api, our_row};
-use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_interface::command::words::request::Consistency;
 use std::path::Path;
 use std::time::Duration;
 use support::{Cluster, paxos_ctl};

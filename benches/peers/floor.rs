@@ -8,7 +8,7 @@
 use super::processes::{Member, Peer, member};
 use crate::measure::VALUE;
 use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
-use paxos_ssh_protocol::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 use russh::keys::PublicKeyOrCertificate;
 use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::server::{Auth, ChannelOpenHandle, Handle, Msg, Session};

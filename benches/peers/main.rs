@@ -34,7 +34,7 @@ use floor::FloorClient;
 use measure::grpc::EtcdClient;
 use measure::{FILLING, Row, To, connect, fill, from_environment, measure, pids, with_range};
 use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
-use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_interface::command::words::request::Consistency;
 use pipeline::Shared;
 use processes::Peer;
 use serde_json::{Value, json};

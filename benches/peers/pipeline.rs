@@ -2,7 +2,7 @@
 //! write.
 
 use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
-use paxos_ssh_protocol::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{HashMap, VecDeque};
 use std::io;
 use tokio::sync::{mpsc, oneshot};

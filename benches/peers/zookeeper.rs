@@ -10,7 +10,7 @@ use super::processes::{Member, Peer, member};
 use crate::measure::{VALUE, key};
 use bytes::{BufMut, BytesMut};
 use paxos_ssh_controller::tools::bench::loops::{Client, Kind};
-use paxos_ssh_protocol::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fs;
 use std::io;
 use std::process::Command;

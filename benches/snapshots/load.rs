@@ -4,7 +4,7 @@ use bytes::Bytes;
 use paxos_ssh_client::cluster::Cluster as Client;
 use paxos_ssh_client::internal::Submit;
 use paxos_ssh_client::ssh_config::{Node, SshConfig};
-use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use support::{Cluster, WAIT_TIMEOUT};

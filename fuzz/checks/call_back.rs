@@ -6,7 +6,7 @@
 
 use super::message::stable;
 use bytes::Bytes;
-use paxos_ssh_protocol::wire::peer::call_back::{LINE_BYTES, Ticket, decode_offer, encode_offer};
+use paxos_ssh_server::formats::peer::call_back::{LINE_BYTES, Ticket, decode_offer, encode_offer};
 
 /// Input: a line, or the bytes of an offer.
 ///

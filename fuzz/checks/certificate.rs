@@ -6,13 +6,13 @@
 //! gives the same result.
 
 use super::input::Input;
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh_protocol::transport::pki::bundle::{Ca, CaRole, CaStage};
-use paxos_ssh_protocol::transport::pki::identity;
-use paxos_ssh_protocol::transport::pki::identity::{ListedKey, Principal, Trust};
-use paxos_ssh_protocol::transport::pki::rights::Rights;
-use paxos_ssh_protocol::transport::pki::source::AddressList;
-use paxos_ssh_protocol::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId};
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage};
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::identity::{ListedKey, Principal, Trust};
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::transport::pki::source::AddressList;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use russh::keys::ssh_key::certificate::{Builder, CertType};
 use russh::keys::ssh_key::private::Ed25519Keypair;
 use russh::keys::{Certificate, PrivateKey, PublicKey};

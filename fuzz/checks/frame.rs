@@ -5,16 +5,16 @@
 
 use super::input::Input;
 use bytes::BytesMut;
-use paxos_ssh_protocol::wire::frame::{
+use paxos_ssh_interface::wire::frame::{
     Frame, FrameDecoder, FrameError, decode_hello, encode_hello, put_frame,
 };
-use paxos_ssh_protocol::wire::local;
-use paxos_ssh_protocol::wire::local::{parse_piece_header, piece_header};
+use paxos_ssh_interface::wire::local;
+use paxos_ssh_interface::wire::local::{parse_piece_header, piece_header};
 
 /// The most chunk lengths in a split pattern. The pattern repeats until the stream ends.
 const CUTS_MAX: usize = 7;
 
-/// The size of a frame's length prefix; see `src/protocol/wire/frame.rs`.
+/// The size of a frame's length prefix; see `src/interface/wire/frame.rs`.
 const LENGTH_BYTES: usize = 4;
 
 /// Input: the number of chunk lengths, the lengths, and then the stream.

@@ -5,10 +5,10 @@
 
 use super::message::stable;
 use bytes::Bytes;
-use paxos_ssh_protocol::gossip::exchange::Gossip;
-use paxos_ssh_protocol::gossip::record::{Health, Report};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::wire::peer::gossip::{decode_gossip, encode_gossip};
+use paxos_ssh_core::gossip::exchange::Gossip;
+use paxos_ssh_core::gossip::record::{Health, Report};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_server::formats::peer::gossip::{decode_gossip, encode_gossip};
 
 const MEMBER: NodeId = NodeId(2);
 

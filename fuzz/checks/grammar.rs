@@ -3,11 +3,11 @@
 //! The parser must never panic. A parsed request must round-trip through its command-line form.
 //! Error messages must be free of terminal control characters.
 
-use paxos_ssh_protocol::wire::error::Failure;
-use paxos_ssh_protocol::wire::show::answer::render_failure;
-use paxos_ssh_protocol::wire::words;
-use paxos_ssh_protocol::wire::words::grammar;
-use paxos_ssh_protocol::wire::words::request::{Format, parse_timeout};
+use paxos_ssh_interface::command::show::answer::render_failure;
+use paxos_ssh_interface::command::words;
+use paxos_ssh_interface::command::words::grammar;
+use paxos_ssh_interface::command::words::request::{Format, parse_timeout};
+use paxos_ssh_interface::wire::error::Failure;
 use paxos_ssh_server::internal::fuzzing::CommandLine;
 
 /// Input: a line.

@@ -5,8 +5,8 @@
 //! characters.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::wire::encode_request;
-use paxos_ssh_protocol::wire::error::Failure;
+use paxos_ssh_interface::internal::wire::encode_request;
+use paxos_ssh_interface::wire::error::Failure;
 use paxos_ssh_server::internal::fuzzing::{decode_request, http_requests, http_resource};
 use paxos_ssh_server::sidecar::key_routes::Headers;
 use paxos_ssh_server::sidecar::target::Resource;

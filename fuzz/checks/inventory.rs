@@ -10,11 +10,11 @@ use paxos_ssh_controller::desired::problem::InventoryError;
 use paxos_ssh_controller::desired::{NodeSpec, Topology};
 use paxos_ssh_controller::facts::settings_file::settings_text;
 use paxos_ssh_controller::facts::state::ClusterState;
-use paxos_ssh_protocol::files::encoding::decode_lossy;
-use paxos_ssh_protocol::files::home_path;
-use paxos_ssh_protocol::paxos::ballot::ClusterId;
-use paxos_ssh_protocol::wire::log::genesis::decode_genesis;
+use paxos_ssh_core::paxos::ballot::ClusterId;
+use paxos_ssh_interface::files::encoding::decode_lossy;
+use paxos_ssh_interface::files::home_path;
 use paxos_ssh_server::config::Settings;
+use paxos_ssh_server::formats::log::genesis::decode_genesis;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 

@@ -4,16 +4,16 @@
 //! trailing bytes.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::wire::encode_request;
-use paxos_ssh_protocol::wire::log::command::decode_command;
-use paxos_ssh_protocol::wire::log::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
-use paxos_ssh_protocol::wire::log::record::{
+use paxos_ssh_core::codec::command::decode_command;
+use paxos_ssh_core::codec::marks::{decode_upkeep, encode_upkeep, marked, split_mark};
+use paxos_ssh_interface::internal::wire::encode_request;
+use paxos_ssh_interface::wire::rpc::decode_response;
+use paxos_ssh_server::formats::log::record::{
     decode_checkpoint, decode_record, encode_checkpoint, encode_record,
 };
-use paxos_ssh_protocol::wire::log::snapshot_head::{decode_head, encode_head};
-use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh_protocol::wire::peer::message::{decode_message, encode_message};
-use paxos_ssh_protocol::wire::rpc::decode_response;
+use paxos_ssh_server::formats::log::snapshot_head::{decode_head, encode_head};
+use paxos_ssh_server::formats::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+use paxos_ssh_server::formats::peer::message::{decode_message, encode_message};
 use paxos_ssh_server::internal::fuzzing::{
     Renewal, decode_request, encode_command, encode_response,
 };
@@ -66,7 +66,7 @@ fn peer_message(body: &Bytes) -> bool {
 }
 
 /// Like [`stable`], for encoders that leave out something that their decoder accepts, such as the
-/// request id of a get. The tests in `src/protocol/wire/properties` state what may be left out.
+/// request id of a get. The tests in `src/server/formats/properties` state what may be left out.
 fn stable_once_encoded<T: PartialEq + Debug, E: Debug>(
     body: &Bytes,
     decode: fn(&Bytes) -> Result<T, E>,

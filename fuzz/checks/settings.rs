@@ -7,8 +7,8 @@
 use super::scratch;
 use paxos_ssh_client::ssh_config::SshConfig;
 use paxos_ssh_controller::facts::state::{ClusterState, STATE};
-use paxos_ssh_protocol::wire::log::genesis::{decode_genesis, encode_genesis};
 use paxos_ssh_server::config::Settings;
+use paxos_ssh_server::formats::log::genesis::{decode_genesis, encode_genesis};
 use std::time::Duration;
 
 /// The cluster name that the state file is loaded for.

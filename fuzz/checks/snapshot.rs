@@ -4,9 +4,9 @@
 //! A snapshot that loads must be unchanged after it is written and loaded again.
 
 use super::memory_files::MemoryFiles;
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, Slot};
-use paxos_ssh_protocol::store::RowsDigest;
-use paxos_ssh_protocol::store::engine::Space;
+use paxos_ssh_core::paxos::ballot::{ClusterId, Slot};
+use paxos_ssh_core::store::RowsDigest;
+use paxos_ssh_core::store::engine::Space;
 use paxos_ssh_server::disk::snapshots::thread::open_stepped;
 use paxos_ssh_server::disk::snapshots::{Loaded, Snapshot, Snapshots};
 use std::ffi::OsString;

@@ -9,5 +9,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    ExitCode::from(paxos_ssh_controller::cli::main())
+    ExitCode::from(paxos_ssh_cli::main())
 }

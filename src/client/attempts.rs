@@ -17,10 +17,12 @@ use super::cluster::{Cluster, NoChannel, Opens, left_until};
 use super::dialling::failure_at_bastion;
 use super::rpc::{GRACE, InFlight, RpcClient, RpcResult};
 use super::rpc_error::RpcError;
-use crate::transport::client::Connection;
-use crate::wire::client_request::{ClientRequest, ClientSequence, Consistency, Effect, Response};
-use crate::wire::error::{Code, Failure, Reason};
-use crate::wire::rpc::{ClusterId, ClusterTime};
+use paxos_ssh_interface::transport::client::Connection;
+use paxos_ssh_interface::wire::client_request::{
+    ClientRequest, ClientSequence, Consistency, Effect, Response,
+};
+use paxos_ssh_interface::wire::error::{Code, Failure, Reason};
+use paxos_ssh_interface::wire::rpc::{ClusterId, ClusterTime};
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
@@ -514,10 +516,10 @@ mod tests {
     use super::*;
     use crate::cluster::Open;
     use crate::rpc::{Receives, Sends};
-    use crate::transport::client::ChannelEvent;
-    use crate::wire::client_request::{LeaseId, LeaseInfo, Request};
-    use crate::wire::rpc::put_response;
     use bytes::Bytes;
+    use paxos_ssh_interface::transport::client::ChannelEvent;
+    use paxos_ssh_interface::wire::client_request::{LeaseId, LeaseInfo, Request};
+    use paxos_ssh_interface::wire::rpc::put_response;
     use tokio::sync::watch;
 
     /// A fake node. If `responds` is false, it never responds. Otherwise it delays its first

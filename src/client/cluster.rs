@@ -14,14 +14,14 @@ use super::first::{First, first_preferring};
 use super::node_errors;
 use super::rpc::RpcClient;
 use super::ssh_config::Node;
-use crate::advice::rounded;
-use crate::transport::client::Connection;
-use crate::transport::settings::Settings;
-use crate::wire::client_request::{ClientRequest, Response};
-use crate::wire::error::Failure;
-use crate::wire::rpc::{ClusterId, ClusterTime};
 use arc_swap::ArcSwap;
 use futures::future::{BoxFuture, FutureExt, Shared};
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::transport::client::Connection;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::client_request::{ClientRequest, Response};
+use paxos_ssh_interface::wire::error::Failure;
+use paxos_ssh_interface::wire::rpc::{ClusterId, ClusterTime};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -399,8 +399,8 @@ pub(super) fn left_until(deadline: Instant) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::client_request::Request;
-    use crate::wire::error::Code;
+    use paxos_ssh_interface::wire::client_request::Request;
+    use paxos_ssh_interface::wire::error::Code;
     use std::sync::atomic::{AtomicU32, Ordering};
 
     /// A node that refuses every connection, and counts them.

@@ -3,8 +3,8 @@
 
 use super::cluster::{Cluster, NoChannel, Opens};
 use super::endpoint::AskError;
-use crate::advice::rounded;
-use crate::transport::client::{ChannelError, Connection, ExecChannel};
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::transport::client::{ChannelError, Connection, ExecChannel};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -9,9 +9,11 @@
 use super::endpoint::AskError;
 use super::renewal::follow_files;
 use super::ssh_config::Node;
-use crate::transport::client::{Connection, DialError, DialKeys, Dialler, StderrTail, dial_with};
-use crate::transport::settings::Settings;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::client::{
+    Connection, DialError, DialKeys, Dialler, StderrTail, dial_with,
+};
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

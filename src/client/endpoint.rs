@@ -5,18 +5,18 @@
 //! determines whether a retry is safe.
 
 use super::ssh_config::Node;
-use crate::advice::rounded;
-use crate::files::waiting;
-use crate::transport::client::{
+use bytes::Bytes;
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::files::waiting;
+use paxos_ssh_interface::transport::client::{
     self, ChannelError, ChannelReceiver, ChannelSender, ClientIdentity,
 };
-use crate::transport::settings::Settings;
-use crate::wire::client_request::LoginName;
-use crate::wire::local::{
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::client_request::LoginName;
+use paxos_ssh_interface::wire::local::{
     HEADER_BYTES, PIECE_BYTES_MAX, PieceKind, SocketPath, claim_header, parse_piece_header,
     piece_header,
 };
-use bytes::Bytes;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -27,7 +27,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 
-pub use crate::transport::client::{ChannelEvent, ChannelGone};
+pub use paxos_ssh_interface::transport::client::{ChannelEvent, ChannelGone};
 
 /// How many output chunks are buffered before backpressure is applied to the node.
 const QUEUED_CHUNKS_MAX: usize = 8;

@@ -11,7 +11,7 @@
 //! the stable API, unlike the internal type `wire::error::Failure`.
 
 use crate::failure::Failure;
-use crate::wire::error::{self, Code};
+use paxos_ssh_interface::wire::error::{self, Code};
 use thiserror::Error;
 
 /// A failed call. The [`Failure`] describes what was tried, what went wrong and what to do next.

@@ -4,7 +4,7 @@
 //! more specific code becomes a general one, and a fixed prefix in the message preserves the exact
 //! error. For example, `Lost` becomes `Busy` with the prefix "the lease or lock is lost".
 
-use crate::wire::error::{self, general};
+use paxos_ssh_interface::wire::error::{self, general};
 use serde::{Deserialize, Serialize, Serializer};
 
 /// A machine-readable error code.

@@ -12,8 +12,8 @@
 //! * [`NODE_REACHED`]: a proxy command has reached its node. This attempt will probably succeed, so
 //!   the next one starts later, which avoids another login at the bastion.
 
-use crate::transport::client::{NODE_REACHED, SILENCE};
 use futures::stream::{FuturesUnordered, StreamExt};
+use paxos_ssh_interface::transport::client::{NODE_REACHED, SILENCE};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::Arc;

@@ -5,8 +5,8 @@
 //! open. That connection would still have the permissions of the old certificate.
 
 use super::endpoint::AskError;
-use crate::transport::client::{ClientIdentity, Connection};
-use crate::transport::pki::certify::Certificate;
+use paxos_ssh_interface::transport::client::{ClientIdentity, Connection};
+use paxos_ssh_interface::transport::pki::certify::Certificate;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 

@@ -3,16 +3,16 @@
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
-use crate::recipes::lease::{HeldLease, lost, note_of_this_program};
-use crate::recipes::lock::HeldLock;
-use crate::recipes::paced::Paced;
-use crate::recipes::register::Registrar;
-use crate::wire::client_request::{Compare, LeaseId, LeaseInfo, Request, Response};
-use crate::wire::error::Failure;
-use crate::wire::words::coordination::LOCK_TTL_SECONDS;
-use crate::wire::words::operands::whole_seconds;
-use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
+use paxos_ssh_interface::command::words::coordination::LOCK_TTL_SECONDS;
+use paxos_ssh_interface::command::words::operands::whole_seconds;
+use paxos_ssh_interface::command::words::recipe::LockPlan;
+use paxos_ssh_interface::recipes::lease::{HeldLease, lost, note_of_this_program};
+use paxos_ssh_interface::recipes::lock::HeldLock;
+use paxos_ssh_interface::recipes::paced::Paced;
+use paxos_ssh_interface::recipes::register::Registrar;
+use paxos_ssh_interface::wire::client_request::{Compare, LeaseId, LeaseInfo, Request, Response};
+use paxos_ssh_interface::wire::error::Failure;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -192,7 +192,7 @@ impl Client {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<Registration, Error> {
-        let key = crate::wire::words::operands::parse_key(key.as_ref())?;
+        let key = paxos_ssh_interface::command::words::operands::parse_key(key.as_ref())?;
         let mut registrar =
             Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
         registrar.put(&Paced::new(self)).await?;

@@ -3,15 +3,15 @@
 
 use super::error::Error;
 use super::kv::{Client, Entry, copy, mismatch};
-use crate::recipes::history::Listing;
-use crate::recipes::transfer::{EXPORT_BEGIN, EXPORT_END, Import, export_lines};
-use crate::recipes::watch::Pages;
-use crate::wire::client_request::{
+use paxos_ssh_interface::command::words::recipe::HistoryPlan;
+use paxos_ssh_interface::recipes::history::Listing;
+use paxos_ssh_interface::recipes::transfer::{EXPORT_BEGIN, EXPORT_END, Import, export_lines};
+use paxos_ssh_interface::recipes::watch::Pages;
+use paxos_ssh_interface::wire::client_request::{
     At, Attach, Change, Condition, Consistency, Detail, KeyRange, Lookback, Position, Request,
     Response, Scan, Txn, TxnResult,
 };
-use crate::wire::error::Failure;
-use crate::wire::words::recipe::HistoryPlan;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::Duration;
 
 /// Selects the changes that [`Client::history`] returns.

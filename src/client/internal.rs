@@ -3,9 +3,9 @@
 use crate::cluster::{Cluster, Opens};
 use crate::rpc::RpcClient;
 use crate::rpc_error::RpcError;
-use crate::store::request::Response;
-use crate::wire::client_request::ClientRequest;
-use crate::wire::error::Failure;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::Duration;
 
 /// A destination for requests: either an RPC channel to one node, or a client of the whole cluster.

@@ -12,17 +12,17 @@ use super::login::NodeConnector;
 use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
-use crate::files::environment;
-use crate::recipes::{KvClient, PendingResponse, remainder};
-use crate::telemetry::log::warn;
-use crate::wire::client_request::{
+use bytes::Bytes;
+use paxos_ssh_interface::command::show::answer::Record;
+use paxos_ssh_interface::command::words::request::{TIMEOUT_DEFAULT, parse_id};
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::log::warn;
+use paxos_ssh_interface::recipes::{KvClient, PendingResponse, remainder};
+use paxos_ssh_interface::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
 };
-use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{self, ClusterId, ClusterTime};
-use crate::wire::show::answer::Record;
-use crate::wire::words::request::{TIMEOUT_DEFAULT, parse_id};
-use bytes::Bytes;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::rpc::{self, ClusterId, ClusterTime};
 use std::fmt;
 use std::path::Path;
 use std::str::Utf8Error;
@@ -458,9 +458,9 @@ pub(super) fn mismatch() -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
-    use crate::transport::pki::certify;
-    use crate::wire::client_request::{KeyRange, Kind, Op, Txn};
+    use paxos_ssh_interface::transport::client::{ClientIdentity, Endpoint, HostCheck};
+    use paxos_ssh_interface::transport::pki::certify;
+    use paxos_ssh_interface::wire::client_request::{KeyRange, Kind, Op, Txn};
 
     /// The match is exhaustive, so a new request kind does not compile until its client method is
     /// tested here or the kind is explicitly skipped.

@@ -16,7 +16,7 @@
 //! the cluster deduplicate it. All retries are bounded by a deadline.
 
 #[macro_use]
-extern crate paxos_ssh_protocol;
+extern crate paxos_ssh_interface;
 
 mod attempts;
 pub mod backoff;
@@ -52,16 +52,14 @@ pub mod ssh_config;
 mod view;
 mod watch;
 
-use paxos_ssh_protocol::{advice, files, recipes, store, telemetry, transport, wire};
-
-pub use crate::wire::client_request::{
-    Attach, Change, Compare, Detail, Event, Item, Items, KeyRange, LeaseHolder, LeaseId, LeaseInfo,
-    Op, OpResult, RangeRead, Relation, SortBy, Target, Txn, TxnResult,
-};
 pub use error::Error;
 pub use failure::{Code, Failure};
 pub use guards::{Lease, Lock, LockOptions, Registration};
 pub use history::{History, HistoryOptions};
 pub use kv::{Client, Entry, TIMEOUT_MAX};
+pub use paxos_ssh_interface::wire::client_request::{
+    Attach, Change, Compare, Detail, Event, Item, Items, KeyRange, LeaseHolder, LeaseId, LeaseInfo,
+    Op, OpResult, RangeRead, Relation, SortBy, Target, Txn, TxnResult,
+};
 pub use view::View;
 pub use watch::{Watch, WatchOptions};

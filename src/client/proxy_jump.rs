@@ -1,7 +1,7 @@
 //! Translates the `ProxyJump` option into the equivalent `ssh -W` command, as OpenSSH does; see
 //! ssh_config(5).
 
-use crate::transport::client::config_text::{escape_tokens, expand_tokens};
+use paxos_ssh_interface::transport::client::config_text::{escape_tokens, expand_tokens};
 use std::path::Path;
 
 const SCHEME: &str = "ssh://";

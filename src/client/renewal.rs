@@ -5,8 +5,8 @@
 //! its certificate file, and presents each new certificate on the connection that it already has.
 
 use super::ssh_config::Node;
-use crate::transport::client::{ClientIdentity, Connection};
-use crate::transport::pki::certify::Certificate;
+use paxos_ssh_interface::transport::client::{ClientIdentity, Connection};
+use paxos_ssh_interface::transport::pki::certify::Certificate;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, UNIX_EPOCH};
 

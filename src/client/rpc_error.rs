@@ -1,6 +1,6 @@
 //! The error of a call on one RPC channel.
 
-use crate::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 use thiserror::Error;
 
 /// The reason why an RPC call failed.

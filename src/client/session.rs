@@ -8,7 +8,7 @@
 //! retry any write below a given sequence number. The cluster can then forget the outcomes of those
 //! writes.
 
-use crate::wire::client_request::ClientSequence;
+use paxos_ssh_interface::wire::client_request::ClientSequence;
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -2,9 +2,9 @@
 
 use super::error::Error;
 use super::kv::Client;
-use crate::recipes::mirror::{Mirror, POLL_WAIT};
-use crate::wire::client_request::{Item, KeyRange};
 use bytes::Bytes;
+use paxos_ssh_interface::recipes::mirror::{Mirror, POLL_WAIT};
+use paxos_ssh_interface::wire::client_request::{Item, KeyRange};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

@@ -2,11 +2,11 @@
 
 use super::error::Error;
 use super::kv::{Client, copy};
-use crate::recipes::observer::Observer;
-use crate::recipes::watch::Watching;
-use crate::wire::client_request::{Event, Item, KeyRange};
-use crate::wire::words::recipe::WatchPlan;
 use futures::stream::{self, BoxStream, Stream, StreamExt, TryStreamExt};
+use paxos_ssh_interface::command::words::recipe::WatchPlan;
+use paxos_ssh_interface::recipes::observer::Observer;
+use paxos_ssh_interface::recipes::watch::Watching;
+use paxos_ssh_interface::wire::client_request::{Event, Item, KeyRange};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};

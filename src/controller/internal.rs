@@ -16,7 +16,7 @@ use crate::keys::signers::nobody;
 use crate::keys::{ClusterKeys, KeyFile, KeysError};
 use crate::tools::check::preflight;
 use crate::tools::check::report::Report;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,6 +26,13 @@ impl Topology {
     pub fn load(file: &Path) -> Result<Topology, InventoryError> {
         let sources = files::gather(file).map_err(|it| InventoryError { problems: vec![*it] })?;
         Topology::from_sources(&sources, &state_directory())
+    }
+
+    /// Parses the text of an inventory.
+    pub fn of(text: &str) -> Result<Topology, String> {
+        let sources = Sources { file: "i.yaml".into(), text: text.into(), ..Sources::default() };
+        let desired = Desired::from_sources(&sources, Path::new("/state"));
+        desired.map(|desired| desired.topology).map_err(|error| error.to_string())
     }
 
     /// See [`Desired::from_sources`].

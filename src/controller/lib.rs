@@ -23,11 +23,12 @@
 #![allow(missing_docs, reason = "items are `pub` here only to share them with the other crates")]
 
 #[macro_use]
-extern crate paxos_ssh_protocol;
+extern crate paxos_ssh_core;
+#[macro_use]
+extern crate paxos_ssh_interface;
 
 pub mod apply;
-pub mod cli;
-mod ctrl_c;
+pub mod ctrl_c;
 pub mod desired;
 pub mod facts;
 pub mod host;
@@ -35,7 +36,3 @@ pub mod internal;
 pub mod keys;
 pub mod plan;
 pub mod tools;
-
-use paxos_ssh_client as client;
-use paxos_ssh_protocol::{advice, files, names, paxos, recipes, store, telemetry, transport, wire};
-use paxos_ssh_server::{config, daemon, disk, etcd, node, sidecar, top};

@@ -7,10 +7,10 @@
 use crate::cluster_version_4::copy;
 use crate::stored_node::{SNAPSHOTS, StoredNode, with_pattern};
 use paxos_ssh_client::{Attach, KeyRange, LeaseId, Op, Txn};
-use paxos_ssh_protocol::store::history::lookback::Lookback;
-use paxos_ssh_protocol::store::import::ImportStep;
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::store::history::lookback::Lookback;
+use paxos_ssh_core::store::import::ImportStep;
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::request::{Request, Response};
 use paxos_ssh_server::node::state::caller::Caller;
 use std::path::Path;
 use support::disk::owner;

@@ -8,11 +8,11 @@
 use crate::cluster_version_4::{copy, write_log, write_snapshot};
 use crate::stored_node::{SNAPSHOTS, StoredNode, put, with_pattern, without_pattern};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::ClusterTime;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::wire::peer::envelope::{decode_peer, encode_peer};
+use paxos_ssh_core::paxos::ballot::ClusterTime;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_server::config::StoreLimit;
+use paxos_ssh_server::formats::peer::envelope::{decode_peer, encode_peer};
 use paxos_ssh_server::node::state::events::{Event, RequestError};
 use paxos_ssh_server::node::state::world::TICK;
 use std::path::Path;

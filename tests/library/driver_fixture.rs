@@ -5,28 +5,28 @@
 
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     Ballot, ClusterId, ClusterTime, NodeId, ProposerId, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::configuration::{
+use paxos_ssh_core::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
 };
-use paxos_ssh_protocol::paxos::message::{Message, Pledge, Statement};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
-use paxos_ssh_protocol::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh_protocol::wire::peer::store_call::{StoreAnswer, TimeReport};
+use paxos_ssh_core::paxos::message::{Message, Pledge, Statement};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use paxos_ssh_server::config::TimeoutBounds;
 use paxos_ssh_server::disk::Log;
 use paxos_ssh_server::disk::log::memory::{MemoryDisk, MemoryLog};
 use paxos_ssh_server::disk::snapshots::NoSnapshots;
+use paxos_ssh_server::formats::peer::store_call::{StoreAnswer, TimeReport};
 use paxos_ssh_server::internal::node::caller;
 use paxos_ssh_server::node::driver::{Driver, Parts};
 use paxos_ssh_server::node::observe::report::Identity;
 use paxos_ssh_server::node::state::events::{Event, RequestError, Write};
+use paxos_ssh_server::telemetry::metrics::ConsensusMetrics;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,15 +2,15 @@
 //!
 //! Clones of a fake share their state: the driver gets one clone, and the test keeps another.
 
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::lanes::BulkLane;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::store::operation::Command;
-use paxos_ssh_protocol::transport::peers::PeerAddress;
-use paxos_ssh_protocol::transport::peers::routes::Reach;
-use paxos_ssh_protocol::wire::log::command::decode_command;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::history::{ComparedSlots, HistoryMessage};
+use paxos_ssh_core::codec::command::decode_command;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::BulkLane;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::store::operation::Command;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::history::{ComparedSlots, HistoryMessage};
+use paxos_ssh_server::network::peers::PeerAddress;
+use paxos_ssh_server::network::peers::routes::Reach;
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::peers::Peers;
 use paxos_ssh_server::node::state::world::World;
@@ -142,7 +142,7 @@ impl Peers for FakePeers {
     }
 
     fn protocol(&self, _: NodeId) -> Option<u16> {
-        Some(paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS.1)
+        Some(paxos_ssh_interface::wire::frame::PROTOCOL_VERSIONS.1)
     }
 
     fn has_expired_certificate(&self) -> bool {

@@ -5,13 +5,13 @@
 
 use crate::stored_node::{LOG, StoredNode, delete, put, with_pattern};
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::wire::render_response;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::range::Detail;
-use paxos_ssh_protocol::store::request::{Request, Response, Scan};
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
-use paxos_ssh_protocol::wire::show::answer::{Page, Record};
-use paxos_ssh_protocol::wire::words::verb::Format;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::range::Detail;
+use paxos_ssh_core::store::request::{Request, Response, Scan};
+use paxos_ssh_core::store::versions::SERVING_VERSION;
+use paxos_ssh_interface::command::show::answer::{Page, Record};
+use paxos_ssh_interface::command::words::verb::Format;
+use paxos_ssh_interface::internal::wire::render_response;
 use std::fs;
 
 const SEGMENT: &[u8] = include_bytes!("first_release/log");

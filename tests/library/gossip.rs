@@ -5,14 +5,14 @@
 //! with staggered timers. Every message is encoded so that its size can be counted. A lost message
 //! aborts its exchange.
 
-use paxos_ssh_protocol::gossip::ROUND_SECONDS;
-use paxos_ssh_protocol::gossip::exchange::{Gossip, Seen};
-use paxos_ssh_protocol::gossip::message::GossipMessage;
-use paxos_ssh_protocol::gossip::record::{Health, Report, State};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::timing::Jitter;
-use paxos_ssh_protocol::wire::frame::HEADER_BYTES;
-use paxos_ssh_protocol::wire::peer::gossip::encode_gossip;
+use paxos_ssh_core::gossip::ROUND_SECONDS;
+use paxos_ssh_core::gossip::exchange::{Gossip, Seen};
+use paxos_ssh_core::gossip::message::GossipMessage;
+use paxos_ssh_core::gossip::record::{Health, Report, State};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::timing::Jitter;
+use paxos_ssh_interface::wire::frame::HEADER_BYTES;
+use paxos_ssh_server::formats::peer::gossip::encode_gossip;
 use std::collections::BTreeMap;
 
 /// Nodes 1 to 3 vote.

@@ -1,7 +1,7 @@
 //! Compares the text of `paxos help` with `tests/golden/help.txt`. Set `UPDATE_GOLDEN=1` to rewrite
 //! that file.
 
-use paxos_ssh_protocol::wire::words::{grammar, help};
+use paxos_ssh_interface::command::words::{grammar, help};
 
 #[test]
 fn the_help_text_matches_the_golden_file() {

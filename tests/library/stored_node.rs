@@ -1,13 +1,11 @@
 //! A node that is alone in its cluster, over a data directory that an earlier program wrote.
 
 use crate::fakes::{FakePeers, FakeWorld};
-use paxos_ssh_protocol::paxos::ballot::{ClusterTime, NodeId};
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::request::{Request, Response};
-use paxos_ssh_protocol::telemetry::metrics::{ConsensusMetrics, LogMetrics};
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, NodeId};
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::{Request, Response};
 use paxos_ssh_server::config::TimeoutBounds;
 use paxos_ssh_server::disk::files::Kernel;
 use paxos_ssh_server::disk::log::writer::{Step, Writer};
@@ -19,6 +17,8 @@ use paxos_ssh_server::node::driver::{Driver, Parts};
 use paxos_ssh_server::node::state::caller::Caller;
 use paxos_ssh_server::node::state::events::{Asked, CallResult, Event, Reply, RequestError, Write};
 use paxos_ssh_server::node::state::world::TICK;
+use paxos_ssh_server::telemetry::metrics::{ConsensusMetrics, LogMetrics};
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex};

@@ -22,11 +22,11 @@ use super::properties::{self, Milestones};
 use super::roles::{ACCEPTORS, Change, Layout, PROPOSERS};
 use super::tables::{CachedOutcome, CompactInput, EnvelopeId, Moves, NodeStateId, Tables};
 use super::votes::{Quorums, Votes};
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::Genesis;
-use paxos_ssh_protocol::paxos::message::{Message, Pledge, Statement};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::rollback::wait::SEAL_COUNTERS;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Genesis;
+use paxos_ssh_core::paxos::message::{Message, Pledge, Statement};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::rollback::wait::SEAL_COUNTERS;
 use stateright::{Model, Property};
 use std::sync::Arc;
 

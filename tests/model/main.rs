@@ -27,7 +27,7 @@ mod tables;
 mod votes;
 
 use cluster_model::{Bounds, ClusterModel};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use roles::{Change, Layout};
 use stateright::{Checker, HasDiscoveries, Model};
 use std::sync::{Mutex, PoisonError};

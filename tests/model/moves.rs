@@ -14,7 +14,7 @@
 
 use super::node::{Value, Violation};
 use super::tables::{CachedOutcome, CompactInput, EnvelopeId, NodeStateId};
-use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::ballot::Slot;
 use std::collections::{HashMap, HashSet};
 
 /// Everything that determines a node's possible moves.

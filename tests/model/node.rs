@@ -7,16 +7,14 @@
 //!
 //! A *pledge* is a promise or a vote. A node may send a pledge only after it is durable.
 
-use paxos_ssh_protocol::paxos::ballot::{Ballot, Incarnation, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::{Configuration, Genesis};
-use paxos_ssh_protocol::paxos::effects::{
-    ConfirmedRead, Effects, LogRead, Note, PendingPledge, Token,
-};
-use paxos_ssh_protocol::paxos::message::{Entry, Message, Pledge, Statement};
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered, ReplayError};
-use paxos_ssh_protocol::paxos::replica::{Replica, Start};
-use paxos_ssh_protocol::paxos::rollback::wait::RollbackRisk;
-use paxos_ssh_protocol::paxos::timing::Timing;
+use paxos_ssh_core::paxos::ballot::{Ballot, Incarnation, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::{Configuration, Genesis};
+use paxos_ssh_core::paxos::effects::{ConfirmedRead, Effects, LogRead, Note, PendingPledge, Token};
+use paxos_ssh_core::paxos::message::{Entry, Message, Pledge, Statement};
+use paxos_ssh_core::paxos::record::{LogPosition, Record, Recovered, ReplayError};
+use paxos_ssh_core::paxos::replica::{Replica, Start};
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_core::paxos::timing::Timing;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -349,7 +347,7 @@ impl Node {
 /// so it must also implement the driver's deliberate bugs.
 #[cfg(feature = "planted")]
 fn is_bug_enabled(name: &str) -> bool {
-    use paxos_ssh_protocol::planted::{Bug, in_force};
+    use paxos_ssh_core::planted::{Bug, in_force};
     Bug::ALL.iter().any(|bug| bug.name() == name && in_force(*bug))
 }
 

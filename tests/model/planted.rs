@@ -1,5 +1,5 @@
 //! Checks that the model checker finds the planted bugs: deliberate bugs in the Paxos core
-//! (`src/protocol/planted`).
+//! (`src/core/planted`).
 //!
 //! `FOUND` lists the bugs that the small runs find. `MISSED` lists those that they cannot find,
 //! with the reason, to document the model's limits. The test fails if a bug is in the wrong list.
@@ -12,7 +12,7 @@ use super::{
     CRASH_RUNS, FLEXIBLE_QUORUM_RUNS, HIGH_LATENCY_RUNS, MAJORITY_RUNS, MEMBERSHIP_RUNS,
     RESTORE_RUNS, RunResult, explore,
 };
-use paxos_ssh_protocol::planted::{Bug, plant};
+use paxos_ssh_core::planted::{Bug, plant};
 
 /// Limits each run, because a buggy core may have infinitely many states. The largest small run of
 /// the correct core has 1.3 million transitions.

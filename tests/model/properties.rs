@@ -7,9 +7,9 @@ use super::node::{Value, Violation};
 use super::roles::PROPOSERS;
 use super::tables::EnvelopeId;
 use super::votes::{Quorums, Votes, pledged_ballot};
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::Configuration;
-use paxos_ssh_protocol::paxos::message::{Message, Payload, Statement};
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::message::{Message, Payload, Statement};
 use stateright::Property;
 
 /// The events that have occurred, derived from the messages sent so far.

@@ -12,10 +12,10 @@
 
 use super::node::{Envelope, Input, Node};
 use super::roles::{ACCEPTORS, Layout};
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::Genesis;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Genesis;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use stateright::{Checker, Model, Property};
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};

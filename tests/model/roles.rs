@@ -1,10 +1,10 @@
 //! The nodes of the model, their roles, and the membership changes that can be checked.
 
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
-use paxos_ssh_protocol::paxos::configuration::{
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
 };
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
 
 /// The number of acceptors.
 pub const ACCEPTORS: u64 = 3;

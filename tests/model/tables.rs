@@ -8,8 +8,8 @@
 
 use super::moves::{Move, MoveContext};
 use super::node::{Envelope, Input, Node, Outcome, Value, Violation};
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::configuration::Configuration;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};

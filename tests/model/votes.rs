@@ -7,9 +7,9 @@
 
 use super::node::{Envelope, Value};
 use super::roles::generation;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::{Configuration, Genesis};
-use paxos_ssh_protocol::paxos::message::{Message, Payload, Pledge, Statement};
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::{Configuration, Genesis};
+use paxos_ssh_core::paxos::message::{Message, Payload, Pledge, Statement};
 
 /// The acceptors and the phase-2 quorum size of one configuration.
 #[derive(Debug, Clone, Copy)]

@@ -4,10 +4,10 @@
 //! proposer. The proposal number is `counter * 100 + proposer id`.
 
 use crate::replica_harness::{ReplicaHarness, configuration};
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
-use paxos_ssh_protocol::paxos::message::Statement;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_core::paxos::message::Statement;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeSet;

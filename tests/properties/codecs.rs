@@ -1,21 +1,21 @@
-//! Property tests of the encodings that the unit tests in `src/protocol/wire` do not cover: the
+//! Property tests of the encodings that the unit tests in `src/interface/wire` do not cover: the
 //! genesis (the initial membership of a cluster), the `Hello` handshake, error messages,
 //! permissions, address lists and timeouts.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::transport::pki::rights::Rights;
-use paxos_ssh_protocol::transport::pki::source::AddressList;
-use paxos_ssh_protocol::wire::error::{Code, Failure};
-use paxos_ssh_protocol::wire::frame::{Hello, decode_hello, encode_hello};
-use paxos_ssh_protocol::wire::log::genesis::{
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_interface::command::words::request::parse_timeout;
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::transport::pki::source::AddressList;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::frame::{Hello, decode_hello, encode_hello};
+use paxos_ssh_server::formats::log::genesis::{
     GenesisFile, Restored, decode_genesis, encode_genesis,
 };
-use paxos_ssh_protocol::wire::log::record::{decode_record, encode_record};
-use paxos_ssh_protocol::wire::words::request::parse_timeout;
+use paxos_ssh_server::formats::log::record::{decode_record, encode_record};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;

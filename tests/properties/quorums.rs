@@ -5,9 +5,9 @@
 //! (promises) intersects every phase 2 quorum (votes).
 
 use crate::replica_harness::{ReplicaHarness, configuration, generation};
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::message::Pledge;
-use paxos_ssh_protocol::paxos::quorum::{QuorumError, QuorumSystem};
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::message::Pledge;
+use paxos_ssh_core::paxos::quorum::{QuorumError, QuorumSystem};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::cmp::Ordering;

@@ -1,14 +1,14 @@
 //! A test harness that feeds messages to a single Paxos replica. The messages that the replica
 //! sends are discarded, and its log records become durable immediately.
 
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::effects::Effects;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::{Record, Recovered};
-use paxos_ssh_protocol::paxos::replica::{Replica, Start};
-use paxos_ssh_protocol::paxos::timing::Timing;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::effects::Effects;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::{Record, Recovered};
+use paxos_ssh_core::paxos::replica::{Replica, Start};
+use paxos_ssh_core::paxos::timing::Timing;
 use std::collections::BTreeMap;
 
 const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };

@@ -5,15 +5,15 @@
 
 use crate::power_cut_disk::PowerCutDisk;
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::bundles::BUNDLES_VERSION;
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::bundles::BUNDLES_VERSION;
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use paxos_ssh_server::disk::files::Storage;
 use paxos_ssh_server::disk::snapshots::thread::{DiskSnapshots, open_stepped};

@@ -1,22 +1,20 @@
 //! Tests the messages with which a node that stores no data queries a node that does: their
 //! encoding must not change, and no input may cause a panic. The round-trip tests are in
-//! `src/protocol/wire/properties`.
+//! `src/server/formats/properties`.
 //!
 //! An encoding is one byte for the format version (1), one byte for the kind of message, and then
 //! the fields in MessagePack.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::outcome_code;
-use paxos_ssh_protocol::paxos::ballot::{
-    Ballot, Incarnation, ProposalNumber, Slot, VoterGeneration,
-};
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::paxos::rollback::HighestPledge;
-use paxos_ssh_protocol::store::command::SessionId;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::wire::DecodeError;
-use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh_protocol::wire::peer::store_call::{Query, SEQUENCES_MAX, StoreAnswer, StoreCall};
+use paxos_ssh_core::codec::DecodeError;
+use paxos_ssh_core::internal::outcome_code;
+use paxos_ssh_core::paxos::ballot::{Ballot, Incarnation, ProposalNumber, Slot, VoterGeneration};
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::rollback::HighestPledge;
+use paxos_ssh_core::store::command::SessionId;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_server::formats::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+use paxos_ssh_server::formats::peer::store_call::{Query, SEQUENCES_MAX, StoreAnswer, StoreCall};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::time::Duration;

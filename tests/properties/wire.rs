@@ -1,21 +1,21 @@
 //! Pins the exact encoding of messages, log records and commands, and tests their decoders with
-//! malformed input. The round-trip tests are in `src/protocol/wire/properties`.
+//! malformed input. The round-trip tests are in `src/server/formats/properties`.
 //!
 //! An encoding is one byte for the format version (1), one byte for the kind of message, and then
 //! the fields in MessagePack.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::wire::encode_command;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::message::*;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::wire::log::command::decode_command;
-use paxos_ssh_protocol::wire::log::record::{decode_record, encode_record};
-use paxos_ssh_protocol::wire::peer::message::{decode_message, encode_message};
+use paxos_ssh_core::codec::command::decode_command;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::message::*;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_server::formats::log::record::{decode_record, encode_record};
+use paxos_ssh_server::formats::peer::message::{decode_message, encode_message};
+use paxos_ssh_server::internal::node::encode_command;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
 //! Checks that the simulator finds every planted bug, that is, every deliberate bug in
-//! `src/protocol/planted`.
+//! `src/core/planted`.
 //!
 //! A *hunt* enables one bug and runs simulations until one fails. It starts with any *schedule*
 //! (scripted scenario) that targets the bug. It continues with a few random simulations, five-node
@@ -20,7 +20,7 @@ use crate::stats::percentile;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::planted::{Bug, plant};
+use paxos_ssh_core::planted::{Bug, plant};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Maps planted bugs (the deliberate bugs in `src/protocol/planted`) to the *schedules* that target
+//! Maps planted bugs (the deliberate bugs in `src/core/planted`) to the *schedules* that target
 //! them. A schedule is a function that runs one seed of a scripted scenario. It sets up a situation
 //! that random faults rarely produce, such as one that could stall a cluster permanently or execute
 //! a request twice. `--hunt` runs a bug's schedules first. They also run as normal tests.
@@ -14,7 +14,7 @@ use crate::scenarios::requests::{
 use crate::scenarios::sites::round_trips;
 use crate::scenarios::storage::{log_reads, snapshot_installs, store_limit, stores};
 use crate::trace::Trace;
-use paxos_ssh_protocol::planted::Bug;
+use paxos_ssh_core::planted::Bug;
 
 /// Runs one seed, and panics on failure.
 type Schedule = fn(u64, &Trace);

@@ -2,8 +2,8 @@
 //! only a readable list of the last events, to explain a failure. Tracing is normally off for
 //! speed, and a failing seed is rerun with tracing on.
 
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::wire::show::event::{Columns, Moment};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::command::show::event::{Columns, Moment};
 use paxos_ssh_server::node::observe::recorder::Recorded;
 use paxos_ssh_server::node::observe::story;
 use std::collections::VecDeque;

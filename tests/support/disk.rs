@@ -1,14 +1,14 @@
 //! Fixtures for log tests: the owning node, the genesis (first) record, and disk fault injection.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::telemetry::watchdog::{Beat, Watchdog, Watched};
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::Record;
 use paxos_ssh_server::disk::files::{Handle, Kernel, Storage};
 use paxos_ssh_server::disk::log::LogSettings;
 use paxos_ssh_server::disk::{LogOwner, watched};
+use paxos_ssh_server::telemetry::watchdog::{Beat, Watchdog, Watched};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;

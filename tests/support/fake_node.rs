@@ -2,34 +2,31 @@
 //! quorum, become overloaded, or block a write until they release it.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::read_result;
-use paxos_ssh_protocol::paxos::ballot::{
-    Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot,
-};
-use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
-use paxos_ssh_protocol::paxos::members::change::MemberChange;
-use paxos_ssh_protocol::paxos::message::DiskHealth;
-use paxos_ssh_protocol::store::KeyValue;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::range::{Item, RangeRead};
-use paxos_ssh_protocol::store::request::{Request, Response};
-use paxos_ssh_protocol::store::txn::{Op, TxnResult};
-use paxos_ssh_protocol::telemetry::metrics::Metrics;
-use paxos_ssh_protocol::transport::pki::keyring::SignedBundle;
-use paxos_ssh_protocol::wire::client_request::ClientRequest;
-use paxos_ssh_protocol::wire::error::Failure;
-use paxos_ssh_protocol::wire::peer::store_call::Found;
-use paxos_ssh_protocol::wire::show::answer::MembersChanged;
-use paxos_ssh_protocol::wire::show::answer::Record;
-use paxos_ssh_protocol::wire::show::event::ProtocolEvent;
-use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_core::internal::read_result;
+use paxos_ssh_core::paxos::ballot::{Ballot, ClusterId, Incarnation, NodeId, ProposalNumber, Slot};
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_core::paxos::members::change::MemberChange;
+use paxos_ssh_core::paxos::message::DiskHealth;
+use paxos_ssh_core::store::KeyValue;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::range::{Item, RangeRead};
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_core::store::txn::{Op, TxnResult};
+use paxos_ssh_interface::command::show::answer::MembersChanged;
+use paxos_ssh_interface::command::show::answer::Record;
+use paxos_ssh_interface::command::show::event::ProtocolEvent;
+use paxos_ssh_interface::command::words::request::Consistency;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::Failure;
 use paxos_ssh_server::api::node::{Backend, Reads};
 use paxos_ssh_server::api::server::Api;
 use paxos_ssh_server::config::autopilot::AutopilotMode;
 use paxos_ssh_server::config::live::LiveSettings;
+use paxos_ssh_server::formats::peer::store_call::Found;
 use paxos_ssh_server::internal::node::user_of;
+use paxos_ssh_server::network::keyring::SignedBundle;
 use paxos_ssh_server::node::observe::node_status::NodeStatus;
 use paxos_ssh_server::node::observe::recorder::{Recalled, Recorded};
 use paxos_ssh_server::node::observe::status::{
@@ -39,6 +36,7 @@ use paxos_ssh_server::node::observe::trace::Traced;
 use paxos_ssh_server::node::runtime::handle::SnapshotStream;
 use paxos_ssh_server::node::state::caller::Caller;
 use paxos_ssh_server::node::state::events::{CallResult, RequestError};
+use paxos_ssh_server::telemetry::metrics::Metrics;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};

@@ -1,12 +1,12 @@
 //! Builds the log of a cluster that an earlier release left at a low cluster version.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::store::command::SessionId;
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::wire::log::command::encode_command;
+use paxos_ssh_core::codec::command::encode_command;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::store::command::SessionId;
+use paxos_ssh_core::store::operation::{Command, Operation};
 use std::sync::Arc;
 
 /// Returns the records that follow the genesis in a log that has chosen these operations. The first

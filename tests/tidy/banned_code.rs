@@ -90,7 +90,7 @@ fn the_product_has_no_debug_assertions() {
 #[test]
 fn a_debug_assertion_is_detected() {
     let text = "fn f() {\n debug_assert_eq!(1, 1); assert_eq!(1, 1) }";
-    assert_eq!(violation_lines(debug_assertions, "src/protocol/paxos/x.rs", text), [2]);
+    assert_eq!(violation_lines(debug_assertions, "src/core/paxos/x.rs", text), [2]);
 }
 
 /// Bans `unwrap`. Invalid input must produce an error, and a panic must name the broken invariant.
@@ -112,7 +112,7 @@ fn the_product_does_not_call_unwrap() {
 #[test]
 fn an_unwrap_is_detected() {
     let text = "fn f() { x()\n.unwrap(); y().unwrap_or(1) }\n#[cfg(test)]\nmod t { x.unwrap() }";
-    assert_eq!(violation_lines(unwraps, "src/protocol/wire/x.rs", text), [2]);
+    assert_eq!(violation_lines(unwraps, "src/interface/wire/x.rs", text), [2]);
     assert!(violation_lines(unwraps, "tests/x.rs", text).is_empty());
 }
 
@@ -122,8 +122,7 @@ fn prints(files: &[Source]) -> Vec<Violation> {
     check_product_words(files, |file, i| {
         let prints = (file.is(i, "println") || file.is(i, "print")) && file.is(i + 1, "!");
         (prints && !may_print(file)).then(|| {
-            "only src/controller/cli may write to standard output; return or log the text"
-                .to_string()
+            "only src/cli may write to standard output; return or log the text".to_string()
         })
     })
 }
@@ -137,7 +136,7 @@ fn only_the_command_line_code_prints() {
 fn a_print_outside_the_command_line_code_is_detected() {
     let text = "fn f() {\n println!(\"x\"); eprintln!(\"y\") }";
     assert_eq!(violation_lines(prints, "src/server/node/x.rs", text), [2]);
-    assert!(violation_lines(prints, "src/controller/cli/x.rs", text).is_empty());
+    assert!(violation_lines(prints, "src/cli/x.rs", text).is_empty());
 }
 
 /// Allows reading environment variables only in `files::environment`, which treats an empty

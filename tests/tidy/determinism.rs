@@ -1,123 +1,38 @@
-//! Checks that the protocol's core and the simulator are deterministic, so that a seed always
-//! reproduces the same run.
+//! Checks that the crate `core` and the simulator have no dependency that could make them
+//! nondeterministic, so that a seed always reproduces the same run. `src/core/.clippy.toml` bans the
+//! nondeterministic parts of the standard library.
 
 use crate::project::project_files;
 use crate::source::Source;
 use crate::{
-    ASYNC_CRATES, DETERMINISTIC, NONDETERMINISTIC_NAMES, NONDETERMINISTIC_PATHS, SIMULATED_FOLDERS,
-    Violation, assert_no_violations, violation_lines,
+    ASYNC_CRATES, PURE_CRATES, SIMULATED_FOLDERS, Violation, assert_no_violations, violation_lines,
 };
 
-/// Checks that the `DETERMINISTIC` modules use no clocks, randomness, files, sockets, threads or
-/// hash maps.
-fn nondeterministic_code(files: &[Source]) -> Vec<Violation> {
-    let dependencies = dependencies(files);
-    let mut violations = Vec::new();
-    for file in files {
-        let Some((module, allowed)) = file
-            .top_module()
-            .and_then(|module| DETERMINISTIC.iter().find(|(name, _)| *name == module))
-        else {
-            continue;
-        };
-        for mention in file.mentions().iter().filter(|mention| !mention.is_test) {
-            let first = mention.path[0].as_str();
-            if dependencies.iter().any(|name| name == first) && !allowed.contains(&first) {
-                violations.push(Violation::new(
-                    file,
-                    mention.line,
-                    format!("{module} uses the crate {first}, but must be deterministic"),
-                ));
-            }
-            let full = mention.path.join("::");
-            if let Some((path, reason)) = NONDETERMINISTIC_PATHS
-                .iter()
-                .find(|(path, _)| full == *path || full.starts_with(&format!("{path}::")))
-            {
-                violations.push(Violation::new(
-                    file,
-                    mention.line,
-                    format!("{module} uses {path}: {reason}"),
-                ));
-            }
-        }
-        for token in file.tokens.iter().filter(|token| !token.is_test) {
-            if let Some((word, reason)) =
-                NONDETERMINISTIC_NAMES.iter().find(|(word, _)| token.text == *word)
-            {
-                violations.push(Violation::new(
-                    file,
-                    token.line,
-                    format!("{module} uses {word}: {reason}"),
-                ));
-            }
-        }
-    }
-    violations
-}
+const CORE_MANIFEST: &str = "src/core/Cargo.toml";
 
-/// Returns the dependencies in `Cargo.toml`, spelled as in Rust paths.
-fn dependencies(files: &[Source]) -> Vec<String> {
-    let Some(manifest) = files.iter().find(|file| file.path == "Cargo.toml") else {
-        return Vec::new();
-    };
-    let mut names = Vec::new();
-    let mut in_dependencies = false;
-    for line in manifest.text.lines() {
-        if let Some(section) = line.trim().strip_prefix('[') {
-            let section = section.trim_end_matches(']');
-            in_dependencies = section.ends_with("dependencies");
-            if let Some((_, name)) = section.split_once("dependencies.") {
-                names.push(name.replace('-', "_"));
-            }
-        } else if in_dependencies && let Some((name, _)) = line.split_once(['=', '.']) {
-            names.push(name.trim().replace('-', "_"));
-        }
-    }
-    names
+/// Checks that the crate `core` depends only on `PURE_CRATES`.
+fn impure_dependencies(files: &[Source]) -> Vec<Violation> {
+    let manifest = files.iter().find(|file| file.path == CORE_MANIFEST).expect("core has moved");
+    (1..)
+        .zip(manifest.text.lines())
+        .skip_while(|(_, text)| *text != "[dependencies]")
+        .take_while(|(_, text)| *text != "[dev-dependencies]")
+        .filter_map(|(line, text)| Some((line, text.split_once(['.', ' '])?.0)))
+        .filter(|(_, name)| *name != "#" && !PURE_CRATES.contains(name))
+        .map(|(line, name)| Violation::new(manifest, line, format!("{name} is not in PURE_CRATES")))
+        .collect()
 }
 
 #[test]
-fn deterministic_modules_use_no_clock_io_or_randomness() {
-    assert_no_violations(&nondeterministic_code(project_files()));
+fn the_core_has_no_dependency_that_performs_io() {
+    assert_no_violations(&impure_dependencies(project_files()));
 }
 
 #[test]
-fn nondeterministic_code_is_detected_only_in_deterministic_modules() {
-    let manifest = "[dependencies]\nbytes = \"1\"\ntracing = \"1\"\n[dependencies.tokio-util]\n";
-    let violations = |path: &str, text: &str| {
-        let files = [Source::new("Cargo.toml", manifest), Source::new(path, text)];
-        nondeterministic_code(&files).len()
-    };
-    for text in [
-        "use tokio::sync::mpsc;",
-        "use tokio;",
-        "fn f() { tokio::spawn(g()); }",
-        "use tokio_util::codec;",
-        "use bytes::Bytes;",
-        "use std::{fmt, fs::File};",
-        "use std::time::Instant;",
-        "fn f() { let now = std::time::SystemTime::now(); }",
-        "use std::collections::{BTreeMap, HashMap as Map};",
-        "use std::thread;",
-        "fn f(seed: u64) { rand::random() }",
-        "use tracing::info;",
-        "async fn f() {}",
-    ] {
-        assert!(violations("src/protocol/paxos/x.rs", text) > 0, "paxos: {text}");
-        let allowed = text.contains("bytes::");
-        assert_eq!(violations("src/protocol/store/x.rs", text) == 0, allowed, "store: {text}");
-        assert_eq!(violations("src/server/node/x.rs", text), 0, "node: {text}");
-    }
-    assert_eq!(violations("src/protocol/paxos/x.rs", "// tokio\n/// an Instant\nfn f() {}"), 0);
-    assert_eq!(
-        violations("src/protocol/paxos/x.rs", "#[cfg(test)]\nmod t { use tracing::info; }"),
-        0
-    );
-    assert_eq!(
-        violations("src/protocol/paxos/x.rs", "#[cfg(not(test))]\nmod t { use tracing::info; }"),
-        1
-    );
+fn an_impure_dependency_of_the_core_is_detected() {
+    let text =
+        "[dependencies]\nbytes = \"1\"\ntokio.workspace = true\n[dev-dependencies]\nrand = 1";
+    assert_eq!(violation_lines(impure_dependencies, CORE_MANIFEST, text), [3]);
 }
 
 /// Checks that code run by the simulator uses no async runtime or related crate.
@@ -154,12 +69,7 @@ fn simulated_code_uses_no_async_runtime() {
 #[test]
 fn an_async_runtime_in_simulated_code_is_detected() {
     let rule = async_runtime_uses;
-    for path in [
-        "tests/sim/x.rs",
-        "tests/sim/checks/x.rs",
-        "src/protocol/paxos/x.rs",
-        "src/protocol/store/x.rs",
-    ] {
+    for path in ["tests/sim/x.rs", "tests/sim/checks/x.rs"] {
         let text = "//! No tokio.\nuse tokio::time;\nfn f() { russh::x(); tokio_util::y() }";
         assert_eq!(violation_lines(rule, path, text), [2, 3, 3], "{path}");
         let tests = "#[cfg(test)]\nmod t { #[tokio::test]\nasync fn f() {} }";

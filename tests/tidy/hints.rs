@@ -1,4 +1,4 @@
-//! Checks that messages suggest commands through `src/protocol/advice`, which adds the flags that
+//! Checks that messages suggest commands through `src/interface/advice`, which adds the flags that
 //! the user passed. A command in a plain string would lack those flags, and fail when it is pasted.
 
 use crate::project::project_files;
@@ -56,7 +56,7 @@ fn plain_commands(files: &[Source]) -> Vec<Violation> {
             };
             if !is_help && commands(&text).any(is_plain) {
                 let message =
-                    "a command in plain text; see src/protocol/advice/mod.rs for how to write it";
+                    "a command in plain text; see src/interface/advice/mod.rs for how to write it";
                 violations.push(Violation::new(file, token.line, message.to_owned()));
             }
         }

@@ -52,16 +52,16 @@ fn modules_import_only_what_the_table_allows() {
 fn a_forbidden_import_is_detected() {
     let group = "use crate::{paxos::ballot::Slot,\n store::{A, B as C},\n api::x};";
     for (path, text, line) in [
-        ("src/protocol/paxos/x.rs", "use crate::wire::frame::Frame;", 1),
-        ("src/protocol/paxos/x.rs", "\nfn f() { crate::node::g(); }", 2),
-        ("src/protocol/paxos/x.rs", "use super::super::disk;", 1),
-        ("src/protocol/paxos/mod.rs", "use super::disk::log;", 1),
-        ("src/protocol/paxos/x.rs", "mod m { use super::super::super::disk; }", 1),
-        ("src/protocol/wire/x.rs", group, 3),
-        ("src/protocol/wire/x.rs", "use crate::*;", 1),
+        ("src/core/paxos/x.rs", "use crate::wire::frame::Frame;", 1),
+        ("src/core/paxos/x.rs", "\nfn f() { crate::node::g(); }", 2),
+        ("src/core/paxos/x.rs", "use super::super::disk;", 1),
+        ("src/core/paxos/mod.rs", "use super::disk::log;", 1),
+        ("src/core/paxos/x.rs", "mod m { use super::super::super::disk; }", 1),
+        ("src/interface/wire/x.rs", group, 3),
+        ("src/interface/wire/x.rs", "use crate::*;", 1),
         ("src/server/node/x.rs", "use paxos_ssh::cli::main;", 1),
         ("src/server/top/x.rs", "use paxos_ssh_client::Client;", 1),
-        ("src/controller/plan/x.rs", "use crate::cli::output;", 1),
+        ("src/controller/plan/x.rs", "use paxos_ssh_cli::output;", 1),
         ("src/bin/paxos.rs", "fn main() { paxos_ssh::node::run() }", 1),
         ("src/server/api/x.rs", "#[cfg(test)]\nmod t { use crate::cli; }", 2),
     ] {
@@ -73,27 +73,28 @@ fn a_forbidden_import_is_detected() {
 fn an_allowed_import_passes() {
     let not_code = "// crate::cli\n/* crate::cli /* */ */ const A: &str = r#\"crate::cli\"#;";
     for (path, text) in [
-        ("src/protocol/paxos/x.rs", "use super::ballot::Slot; use std::fmt;"),
-        ("src/protocol/paxos/x.rs", "mod m { use super::super::quorum; }"),
+        ("src/core/paxos/x.rs", "use super::ballot::Slot; use std::fmt;"),
+        ("src/core/paxos/x.rs", "mod m { use super::super::quorum; }"),
         ("src/server/disk/x.rs", "use crate::{paxos, store::Engine};"),
-        ("src/protocol/paxos/x.rs", not_code),
+        ("src/core/paxos/x.rs", not_code),
     ] {
         assert!(violation_lines(forbidden_imports, path, text).is_empty(), "{path}: {text}");
     }
 }
 
-/// Checks that each crate in `CRATE_OWNERS` is used only by the module that owns it.
+/// Checks that each crate in `CRATE_OWNERS` is used only by the modules that own it.
 fn foreign_uses_of_owned_crates(files: &[Source]) -> Vec<Violation> {
     let mut violations = Vec::new();
     for file in files.iter().filter(|file| file.path.starts_with("src/")) {
         for mention in file.mentions() {
             let first = mention.path[0].as_str();
-            for (name, owner) in CRATE_OWNERS {
-                if first == *name && file.top_module() != Some(*owner) {
+            for (name, owners) in CRATE_OWNERS {
+                let is_owner = file.top_module().is_some_and(|module| owners.contains(&module));
+                if first == *name && !is_owner {
                     violations.push(Violation::new(
                         file,
                         mention.line,
-                        format!("uses {name}, which only {owner} may; use the API of {owner}"),
+                        format!("uses {name}, which only {owners:?} may; use their API"),
                     ));
                 }
             }
@@ -112,8 +113,8 @@ fn another_user_of_an_owned_crate_is_detected() {
     let rule = foreign_uses_of_owned_crates;
     let text = "use russh::keys::{Certificate,\n ssh_key::Fingerprint};";
     assert_eq!(violation_lines(rule, "src/controller/keys/mod.rs", text), [1, 2]);
-    assert_eq!(violation_lines(rule, "src/controller/cli/mod.rs", "fn f() { russh::x() }"), [1]);
-    assert!(violation_lines(rule, "src/protocol/transport/server.rs", text).is_empty());
+    assert_eq!(violation_lines(rule, "src/cli/mod.rs", "fn f() { russh::x() }"), [1]);
+    assert!(violation_lines(rule, "src/server/network/server.rs", text).is_empty());
 }
 
 /// Checks that each top-level module has a row in `ALLOWED_IMPORTS`, and is listed in the comment
@@ -146,7 +147,7 @@ fn every_top_level_module_is_listed() {
 fn an_unlisted_module_is_detected() {
     let files = [
         Source::new("src/lib.rs", "//! `paxos` is the protocol, and `controller` deploys it."),
-        Source::new("src/protocol/paxos/mod.rs", ""),
+        Source::new("src/core/paxos/mod.rs", ""),
         Source::new("src/controller/plan/mod.rs", ""),
         Source::new("src/server/attic/mod.rs", ""),
     ];

@@ -24,154 +24,197 @@ mod tokens;
 use source::Source;
 
 /// The folders of `src/` that hold a crate.
-const CRATES: &[&str] = &["protocol", "client", "server", "controller"];
+const CRATES: &[&str] = &["core", "interface", "client", "server", "controller", "cli"];
 
 /// The import rules: each top-level module, and the modules that it may import. Cargo itself only
 /// enforces that a crate cannot import a crate that comes after it in `CRATES`.
 const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
+    ("planted", &[]),
     ("paxos", &[]),
     ("gossip", &["paxos"]),
     ("store", &["paxos"]),
-    ("files", &[]),
+    ("codec", &["paxos", "store"]),
     ("advice", &[]),
-    ("ctrl_c", &[]),
+    ("files", &[]),
+    ("log", &[]),
     ("names", &[]),
+    ("wire", &["paxos", "store", "codec", "command"]),
+    ("command", &["paxos", "store", "wire"]),
+    ("recipes", &["wire", "command"]),
+    ("transport", &["paxos", "store", "names", "wire", "command"]),
+    ("client", &["wire", "command", "recipes", "transport"]),
+    ("telemetry", &[]),
     ("logging", &["telemetry"]),
-    ("wire", &["paxos", "gossip", "store"]),
-    ("disk", &["paxos", "store", "wire", "telemetry"]),
-    ("tenants", &["store", "wire", "telemetry"]),
-    ("transport", &["paxos", "wire", "telemetry", "tenants", "names"]),
-    ("config", &["paxos", "wire", "telemetry", "logging"]),
+    ("formats", &["paxos", "gossip", "store", "codec", "wire", "command"]),
+    ("tenants", &["store", "wire", "command", "telemetry"]),
+    (
+        "network",
+        &[
+            "paxos",
+            "store",
+            "names",
+            "wire",
+            "command",
+            "transport",
+            "telemetry",
+            "formats",
+            "tenants",
+        ],
+    ),
+    ("disk", &["paxos", "store", "codec", "wire", "command", "telemetry", "formats"]),
+    ("config", &["paxos", "wire", "command", "telemetry", "logging"]),
     (
         "node",
         &[
             "paxos",
             "gossip",
             "store",
+            "codec",
             "wire",
-            "disk",
+            "command",
             "transport",
-            "config",
             "telemetry",
+            "formats",
             "tenants",
+            "network",
+            "disk",
+            "config",
         ],
     ),
-    ("etcd", &["names"]),
-    ("recipes", &["wire"]),
-    ("top", &["wire"]),
+    ("top", &["wire", "command"]),
     (
         "api",
         &[
             "paxos",
-            "node",
-            "recipes",
-            "top",
-            "wire",
             "store",
-            "transport",
-            "config",
-            "telemetry",
-            "tenants",
-        ],
-    ),
-    ("client", &["recipes", "wire", "transport", "telemetry"]),
-    (
-        "controller",
-        &[
-            "paxos",
-            "client",
+            "codec",
             "wire",
+            "command",
+            "recipes",
             "transport",
-            "config",
             "telemetry",
-            "ctrl_c",
-            "daemon",
-            "names",
-            "etcd",
-            "sidecar",
+            "formats",
+            "tenants",
+            "network",
+            "config",
+            "node",
+            "top",
         ],
     ),
+    ("etcd", &["names"]),
     (
         "sidecar",
         &[
-            "api",
-            "client",
-            "etcd",
-            "recipes",
-            "wire",
-            "transport",
-            "telemetry",
             "store",
+            "wire",
+            "command",
+            "recipes",
+            "transport",
+            "client",
+            "telemetry",
             "tenants",
+            "network",
             "config",
+            "api",
+            "etcd",
         ],
     ),
     (
         "daemon",
         &[
-            "api",
-            "config",
-            "disk",
-            "logging",
-            "node",
             "paxos",
-            "sidecar",
-            "telemetry",
-            "transport",
+            "codec",
             "wire",
+            "command",
+            "transport",
+            "telemetry",
+            "logging",
+            "formats",
+            "network",
+            "disk",
+            "config",
+            "node",
+            "api",
+            "sidecar",
         ],
     ),
-    ("telemetry", &[]),
-    ("planted", &[]),
+    ("ctrl_c", &[]),
+    (
+        "controller",
+        &[
+            "paxos",
+            "codec",
+            "names",
+            "wire",
+            "command",
+            "transport",
+            "client",
+            "telemetry",
+            "formats",
+            "network",
+            "config",
+            "etcd",
+            "sidecar",
+            "daemon",
+            "ctrl_c",
+        ],
+    ),
     (
         "cli",
         &[
-            "api",
-            "client",
-            "controller",
-            "ctrl_c",
-            "daemon",
-            "disk",
-            "etcd",
-            "node",
             "paxos",
-            "recipes",
-            "config",
-            "sidecar",
             "store",
-            "telemetry",
-            "top",
-            "transport",
+            "codec",
             "wire",
+            "command",
+            "recipes",
+            "transport",
+            "client",
+            "telemetry",
+            "formats",
+            "disk",
+            "config",
+            "node",
+            "top",
+            "api",
+            "etcd",
+            "sidecar",
+            "daemon",
+            "ctrl_c",
+            "controller",
         ],
     ),
     (
         "internal",
         &[
-            "api",
-            "client",
-            "controller",
-            "etcd",
-            "node",
             "paxos",
-            "sidecar",
             "store",
-            "transport",
+            "codec",
             "wire",
+            "command",
+            "transport",
+            "client",
+            "formats",
+            "node",
+            "api",
+            "etcd",
+            "sidecar",
+            "controller",
         ],
     ),
     ("bin", &["cli"]),
 ];
 
-/// Every module may import these. `advice` and `files` import no other module.
-const OPEN_TO_ALL: &[&str] = &["advice", "files"];
+/// Every module may import these. They import no other module.
+const OPEN_TO_ALL: &[&str] = &["advice", "files", "log"];
 
 /// Further imports that only a module's unit tests may use, as (module, import). The controller's
 /// tests check that a store keeps the trust bundles that a rotation relies on.
 const ALLOWED_IN_TESTS: &[(&str, &str)] = &[("controller", "store")];
 
-/// Crates that only one top-level module may use, each with that module.
-const CRATE_OWNERS: &[(&str, &str)] = &[("russh", "transport"), ("ssh_key", "transport")];
+/// Crates that only some top-level modules may use, each with those modules.
+const CRATE_OWNERS: &[(&str, &[&str])] =
+    &[("russh", &["transport", "network"]), ("ssh_key", &["transport", "network"])];
 
 /// The layers of the controller's modules, from the bottom up. A module may only import modules of
 /// lower layers.
@@ -184,60 +227,15 @@ const CONTROLLER_BANS: &[(&str, &[&str], &str)] = &[
     ("plan", &["Cluster", "ClusterKeys", "Host", "SystemTime", "fs", "thread"], "use `facts`"),
 ];
 
-/// Modules whose code must be deterministic, each with the container crates that it may still use.
-const DETERMINISTIC: &[(&str, &[&str])] =
-    &[("paxos", &[]), ("gossip", &[]), ("store", &["bytes", "smallvec"])];
-
-/// The reasons that several of the following bans share.
-const USE_TICKS: &str = "time must be passed in, as ticks or as replicated time";
-const NO_IO: &str = "the caller does all input and output";
-const NO_THREADS: &str = "deterministic code runs synchronously, on the caller's thread";
-const USE_BTREE: &str = "the iteration order differs between runs; use BTreeMap or BTreeSet";
-const USE_SEED: &str = "randomness must be passed in, as a seed";
-
-/// Paths that the `DETERMINISTIC` modules must not use, with the reason.
-const NONDETERMINISTIC_PATHS: &[(&str, &str)] = &[
-    ("std::time", USE_TICKS),
-    ("core::time", USE_TICKS),
-    ("std::fs", NO_IO),
-    ("std::io", NO_IO),
-    ("std::path", NO_IO),
-    ("std::net", NO_IO),
-    ("std::os", NO_IO),
-    ("std::env", "settings must be passed in"),
-    ("std::process", "use an assertion; the caller decides when the process exits"),
-    ("std::thread", NO_THREADS),
-    ("std::sync::mpsc", "return the results instead"),
-    ("std::sync::atomic", NO_THREADS),
-    ("std::collections::hash_map", USE_BTREE),
-    ("std::collections::hash_set", USE_BTREE),
-    ("std::hash::RandomState", USE_SEED),
-];
-
-/// Identifiers that the `DETERMINISTIC` modules must not use under any path, with the reason.
-const NONDETERMINISTIC_NAMES: &[(&str, &str)] = &[
-    ("Instant", USE_TICKS),
-    ("SystemTime", USE_TICKS),
-    ("HashMap", USE_BTREE),
-    ("HashSet", USE_BTREE),
-    ("RandomState", USE_SEED),
-    ("thread_local", NO_THREADS),
-    ("Mutex", NO_THREADS),
-    ("RwLock", NO_THREADS),
-    ("async", NO_THREADS),
-    ("await", NO_THREADS),
-    ("tokio", NO_THREADS),
-    ("russh", NO_IO),
-    ("rand", USE_SEED),
-    ("getrandom", USE_SEED),
-];
+/// The dependencies that the crate `core` may have. None of them reads a clock or performs I/O.
+const PURE_CRATES: &[&str] =
+    &["bytes", "rmp", "rmp-serde", "serde", "serde_bytes", "smallvec", "thiserror"];
 
 /// Async crates, which the code and tests in `SIMULATED_FOLDERS` must not use. A seed reproduces a
 /// run only if the simulator alone decides what runs next.
 const ASYNC_CRATES: &[&str] = &["tokio", "russh"];
 
-const SIMULATED_FOLDERS: &[&str] =
-    &["tests/sim/", "src/protocol/paxos/", "src/protocol/gossip/", "src/protocol/store/"];
+const SIMULATED_FOLDERS: &[&str] = &["tests/sim/"];
 
 /// Code that may put quoted commands in its messages, for `advice::decode` to parse. This covers
 /// nodes and sidecars, which send hints to clients, and two files whose hints are constants.
@@ -247,17 +245,23 @@ const MAY_QUOTE_COMMANDS: &[&str] = &[
     "daemon/",
     "disk/",
     "node/",
+    "network/",
     "paxos/",
     "sidecar/",
     "transport/",
-    "cli/backups/unpack.rs",
+    "backups/unpack.rs",
     "keys/nodes.rs",
 ];
 
 /// Code that mentions commands in help, views or descriptions, and is exempt from the rule on
 /// hints.
-const EXEMPT_FROM_HINTS: &[&str] =
-    &["api/health.rs", "daemon/mod.rs", "host/agent/trial_login.rs", "top/", "wire/words/help.rs"];
+const EXEMPT_FROM_HINTS: &[&str] = &[
+    "api/health.rs",
+    "daemon/mod.rs",
+    "host/agent/trial_login.rs",
+    "top/",
+    "command/words/help.rs",
+];
 
 /// An ignored test that `.ci/run` does not select must have a reason with one of these prefixes.
 /// Either another test or a script runs it, or the reason explains why CI leaves it out.

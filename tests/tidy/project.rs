@@ -74,13 +74,13 @@ fn the_project_was_read() {
         "Cargo.toml",
         "src/lib.rs",
         "src/controller/keys/mod.rs",
-        "src/protocol/paxos/ballot.rs",
+        "src/core/paxos/ballot.rs",
         "tests/tidy/main.rs",
         ".ci/run",
     ] {
         assert!(has(path), "{path} was not read");
     }
-    let ballot = project_files().iter().find(|file| file.path == "src/protocol/paxos/ballot.rs");
+    let ballot = project_files().iter().find(|file| file.path == "src/core/paxos/ballot.rs");
     let tokens = ballot.map_or(&[][..], |file| &file.tokens);
     assert!(tokens.iter().any(|token| token.is_test) && tokens.iter().any(|token| !token.is_test));
 }

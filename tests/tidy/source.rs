@@ -53,14 +53,17 @@ impl Mention {
 }
 
 /// Converts a path within a crate to a path that starts with a top-level module of
-/// `ALLOWED_IMPORTS`, and so is unique across crates. The crates `client` and `controller` count as
-/// top-level modules themselves. So their name is prepended, unless the path already starts with a
-/// top-level module.
+/// `ALLOWED_IMPORTS`, and so is unique across crates. A crate that has a row in that table counts as
+/// a top-level module itself, so its name is prepended, except to the modules in `HAVE_OWN_ROWS`.
 fn module_in(crate_folder: &str, path: &[String]) -> Vec<String> {
-    let is_top_level = |name: &str| ALLOWED_IMPORTS.iter().any(|(row, _)| *row == name);
-    let needs_prefix =
-        is_top_level(crate_folder) && !path.first().is_some_and(|first| is_top_level(first));
-    needs_prefix.then(|| crate_folder.to_owned()).into_iter().chain(path.to_vec()).collect()
+    const HAVE_OWN_ROWS: &[&str] = &["ctrl_c", "internal"];
+    let is_one_module = ALLOWED_IMPORTS.iter().any(|(row, _)| *row == crate_folder);
+    let has_own_row = path.first().is_some_and(|first| HAVE_OWN_ROWS.contains(&first.as_str()));
+    let mut module = path.to_vec();
+    if is_one_module && !has_own_row {
+        module.insert(0, crate_folder.to_owned());
+    }
+    module
 }
 
 impl Source {
@@ -87,7 +90,7 @@ impl Source {
         self.path.split(['/', '.']).find(|part| *part == first)
     }
 
-    /// Returns the file's module path. For example, `src/protocol/paxos/ballot.rs` is
+    /// Returns the file's module path. For example, `src/core/paxos/ballot.rs` is
     /// `[paxos, ballot]`, and `src/client/kv.rs` is `[client, kv]`. The path is empty for the root
     /// of a crate.
     pub fn module(&self) -> Vec<String> {

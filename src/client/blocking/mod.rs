@@ -9,7 +9,7 @@ pub use coordination::{Lease, Lock, Registration, View, Watch};
 
 use super::error::Error;
 use super::kv::{self, Entry};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;

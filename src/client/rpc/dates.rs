@@ -5,8 +5,8 @@
 //! longer than request ids are kept.
 
 use super::RpcClient;
-use crate::wire::client_request::{ClientRequest, LATE_WRITES_VERSION};
-use crate::wire::rpc::ClusterTime;
+use paxos_ssh_interface::wire::client_request::{ClientRequest, LATE_WRITES_VERSION};
+use paxos_ssh_interface::wire::rpc::ClusterTime;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -42,11 +42,11 @@ mod tests {
     use super::*;
     use crate::cluster::{Cluster, Open, Opens};
     use crate::rpc::{Receives, Sends};
-    use crate::transport::client::ChannelEvent;
-    use crate::wire::client_request::{Condition, Request};
-    use crate::wire::frame::{FrameDecoder, HEADER_BYTES};
-    use crate::wire::rpc::{self, ClusterId};
     use bytes::Bytes;
+    use paxos_ssh_interface::transport::client::ChannelEvent;
+    use paxos_ssh_interface::wire::client_request::{Condition, Request};
+    use paxos_ssh_interface::wire::frame::{FrameDecoder, HEADER_BYTES};
+    use paxos_ssh_interface::wire::rpc::{self, ClusterId};
     use tokio::sync::mpsc;
 
     /// A node that reports the date of each request that it gets, and never responds.

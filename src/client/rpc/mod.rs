@@ -19,17 +19,18 @@ mod traffic;
 
 use super::endpoint::{StreamInput, StreamOutput};
 use super::rpc_error::RpcError;
-use crate::advice::rounded;
-use crate::transport::client::{
+use bytes::Bytes;
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::command::words::request::TIMEOUT_MAX;
+use paxos_ssh_interface::transport::RPC_SUBSYSTEM;
+use paxos_ssh_interface::transport::client::ChannelError;
+use paxos_ssh_interface::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, DirectChannel,
 };
-use crate::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut};
-use crate::transport::{RPC_SUBSYSTEM, client::ChannelError};
-use crate::wire::client_request::{ClientRequest, Request, Response};
-use crate::wire::frame::FrameDecoder;
-use crate::wire::rpc::{self, ClusterId, ClusterTime, Credit, RequestFrame};
-use crate::wire::words::request::TIMEOUT_MAX;
-use bytes::Bytes;
+use paxos_ssh_interface::transport::shortcut::{SHORTCUT_BYTES_MAX, Shortcut};
+use paxos_ssh_interface::wire::client_request::{ClientRequest, Request, Response};
+use paxos_ssh_interface::wire::frame::FrameDecoder;
+use paxos_ssh_interface::wire::rpc::{self, ClusterId, ClusterTime, Credit, RequestFrame};
 use pushed::{BusyWatches, Source, UNUSED_MAX};
 use std::borrow::Borrow;
 use std::collections::BTreeMap;

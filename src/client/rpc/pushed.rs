@@ -9,8 +9,8 @@
 //! to forget a watch and its pages, because the caller's next poll states its position.
 
 use super::{GRACE, PendingCall, RpcResult};
-use crate::wire::client_request::{Event, Events, Poll, Response};
-use crate::wire::rpc::{Credit, is_continued};
+use paxos_ssh_interface::wire::client_request::{Event, Events, Poll, Response};
+use paxos_ssh_interface::wire::rpc::{Credit, is_continued};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -224,7 +224,7 @@ impl BusyWatches {
 mod tests {
     use super::*;
     use crate::Item;
-    use crate::wire::client_request::{KeyRange, Position};
+    use paxos_ssh_interface::wire::client_request::{KeyRange, Position};
 
     fn page() -> Response {
         let event = Event::put(Item::new("k".into(), "v".into(), 1, 1, 1, None));

@@ -2,12 +2,12 @@
 
 use super::{Receives, Sends, Shared};
 use crate::rpc_error::RpcError;
-use crate::transport::client::ChannelEvent;
-use crate::transport::shortcut::next_queued;
-use crate::transport::when_woken::when_woken;
-use crate::wire::frame::{FrameDecoder, FrameKind};
-use crate::wire::rpc::{self, RequestFrame};
 use bytes::Bytes;
+use paxos_ssh_interface::transport::client::ChannelEvent;
+use paxos_ssh_interface::transport::shortcut::next_queued;
+use paxos_ssh_interface::transport::when_woken::when_woken;
+use paxos_ssh_interface::wire::frame::{FrameDecoder, FrameKind};
+use paxos_ssh_interface::wire::rpc::{self, RequestFrame};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

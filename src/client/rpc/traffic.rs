@@ -2,7 +2,7 @@
 //! node may be busy, or it may have gone silent.
 
 use super::{GRACE, RpcClient};
-use crate::transport::client::{Connection, Upload};
+use paxos_ssh_interface::transport::client::{Connection, Upload};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;

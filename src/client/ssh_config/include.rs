@@ -3,8 +3,8 @@
 
 use super::glob;
 use super::paths::{account_token, expand_path_variables};
-use crate::files::{encoding, environment};
-use crate::transport::client::config_text::expand_tokens;
+use paxos_ssh_interface::files::{encoding, environment};
+use paxos_ssh_interface::transport::client::config_text::expand_tokens;
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

@@ -9,7 +9,7 @@
 //! so that `ssh any` connects to an available node.
 //!
 //! Quotes, tokens and variables have the same meaning as in OpenSSH; see
-//! [`config_text`](crate::transport::client::config_text).
+//! [`config_text`](paxos_ssh_interface::transport::client::config_text).
 
 mod glob;
 mod include;
@@ -19,19 +19,21 @@ mod sections;
 mod warnings;
 
 use super::proxy_jump::{self, Hop};
-use crate::advice::Advise;
-use crate::files::environment;
-use crate::files::{encoding, home_path};
-use crate::transport::client::config_text::{ANY_NODE, arguments, escape_tokens, expand_tokens};
-use crate::transport::client::credentials::{
-    CredentialsError, load_certificate, load_host_check, load_identities, load_identity,
-    with_suffix,
-};
-use crate::transport::client::revoked_hosts::RevokedHosts;
-use crate::transport::client::{ClientIdentity, Endpoint, HostCheck, parse_address};
 use include::Includes;
 use nodes::Names;
 use paths::{account_token, expand_path_variables};
+use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::files::{encoding, home_path};
+use paxos_ssh_interface::transport::client::config_text::{
+    ANY_NODE, arguments, escape_tokens, expand_tokens,
+};
+use paxos_ssh_interface::transport::client::credentials::{
+    CredentialsError, load_certificate, load_host_check, load_identities, load_identity,
+    with_suffix,
+};
+use paxos_ssh_interface::transport::client::revoked_hosts::RevokedHosts;
+use paxos_ssh_interface::transport::client::{ClientIdentity, Endpoint, HostCheck, parse_address};
 use sections::{Fault, Location, Section, Setting, Value, options_of, sections};
 use std::collections::BTreeSet;
 use std::io;

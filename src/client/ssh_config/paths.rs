@@ -1,7 +1,7 @@
 //! Expands the parts of a path in an ssh_config that do not depend on the host.
 
-use crate::files::environment;
-use crate::transport::client::config_text::{escape_tokens, expand_variables};
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::transport::client::config_text::{escape_tokens, expand_variables};
 
 /// Expands a token that describes the local account.
 pub(super) fn account_token(letter: char) -> Option<String> {

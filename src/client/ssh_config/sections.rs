@@ -1,8 +1,10 @@
 //! Splits the text of an ssh_config, and of the files that it includes, into sections and options.
 
 use super::include::{DEPTH_MAX, Includes};
-use crate::transport::client::config_text::{ANY_NODE, arguments, matches_patterns, split_line};
-use crate::wire::show::redact::without_private_keys;
+use paxos_ssh_interface::command::show::redact::without_private_keys;
+use paxos_ssh_interface::transport::client::config_text::{
+    ANY_NODE, arguments, matches_patterns, split_line,
+};
 use std::path::Path;
 use std::sync::Arc;
 

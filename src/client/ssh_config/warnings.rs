@@ -6,8 +6,8 @@
 
 use super::sections::{Location, Section, Setting, options_of};
 use super::{HostBlock, NODE_ALIAS};
-use crate::transport::client::config_text::matches_patterns;
-use crate::wire::show::escape::one_line;
+use paxos_ssh_interface::command::show::escape::one_line;
+use paxos_ssh_interface::transport::client::config_text::matches_patterns;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of warnings of each kind. Without a limit, a file that is not an ssh_config

@@ -9,14 +9,14 @@
 //! the folder is opened once, no symlink is followed, and only text that was checked is copied.
 
 use crate::facts::cluster::Cluster;
-use crate::files::environment;
 use crate::host::unless_missing;
 use crate::keys::files::make_directory;
 use crate::keys::{ClusterKeys, ConfigFiles, KeysError, own_lines};
-use crate::transport::pki::certify::{self, IssueError, PrivateKey, PublicKey};
-use crate::transport::pki::identity::is_person_name;
-use crate::transport::pki::no_follow::{self, Confined};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::transport::pki::certify::{self, IssueError, PrivateKey, PublicKey};
+use paxos_ssh_interface::transport::pki::identity::is_person_name;
+use paxos_ssh_interface::transport::pki::no_follow::{self, Confined};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
@@ -31,10 +31,10 @@ const PUBLIC: u32 = 0o644;
 
 /// The folder that holds the credentials of a person or an application.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct CredentialsFolder {
-    pub(crate) name: String,
+pub struct CredentialsFolder {
+    pub name: String,
     /// An absolute path.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
 }
 
 /// Parses `NAME=DIR`.
@@ -48,7 +48,7 @@ impl FromStr for CredentialsFolder {
 }
 
 /// Checks that an ssh_config can refer to `folder`, which is on another machine.
-pub(crate) fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
+pub fn folder_in_config(folder: &str) -> Result<&Path, Failure> {
     let is_plain = |c: char| !c.is_control() && !matches!(c, '"' | '\'' | '\\' | '$' | '%');
     if folder.is_empty() || !folder.chars().all(is_plain) {
         let message = format!("{folder:?} cannot be used as a folder in an ssh_config");
@@ -83,7 +83,7 @@ struct Installed {
 }
 
 impl CredentialsFolder {
-    pub(crate) fn new(name: &str, path: &Path) -> Result<CredentialsFolder, Failure> {
+    pub fn new(name: &str, path: &Path) -> Result<CredentialsFolder, Failure> {
         if !is_person_name(name) {
             return Err(KeysError::from(IssueError::Name(name.to_owned())).into());
         }
@@ -99,7 +99,7 @@ impl CredentialsFolder {
         Ok(CredentialsFolder { name: name.to_owned(), path: path.components().collect() })
     }
 
-    pub(crate) fn files(&self) -> ConfigFiles {
+    pub fn files(&self) -> ConfigFiles {
         ConfigFiles::in_folder(&self.path, &self.name)
     }
 
@@ -135,11 +135,7 @@ impl CredentialsFolder {
     /// Fails if writing the credentials would overwrite someone else's file, or leave a key that
     /// does not match the certificate. `subject` is the certified key, unless it is yet to be
     /// generated.
-    pub(crate) fn check(
-        &self,
-        keys: &ClusterKeys,
-        subject: Option<&PublicKey>,
-    ) -> Result<(), Failure> {
+    pub fn check(&self, keys: &ClusterKeys, subject: Option<&PublicKey>) -> Result<(), Failure> {
         self.check_installed(keys, subject, &self.installed(self.open(keys)?.as_ref())?)
     }
 
@@ -179,7 +175,7 @@ impl CredentialsFolder {
     }
 
     /// Generates the ssh_config. `files_in` is the folder's path on the machine that will use it.
-    pub(crate) fn ssh_config(
+    pub fn ssh_config(
         &self,
         cluster: &Cluster,
         keys: &ClusterKeys,
@@ -209,7 +205,7 @@ impl CredentialsFolder {
 
     /// Brings the folder up to date. The private key is written only if it is in the keys
     /// directory. Fails if the certificate is revoked.
-    pub(crate) fn write(
+    pub fn write(
         &self,
         cluster: &Cluster,
         keys: &ClusterKeys,

@@ -7,7 +7,7 @@ use super::deploy::destroy_check::check_destroy_target;
 use super::kubernetes::keys_secret::secret_of;
 use crate::facts::cluster::Cluster;
 use crate::host::pod::Pod;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// A task that `paxos-ctl` does not perform on pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum UnsupportedTask {
 }
 
 /// Rejects `task` if any of the named nodes runs in a pod. An empty list means all nodes.
-pub(crate) fn reject_for_pods(
+pub fn reject_for_pods(
     cluster: &Cluster,
     names: &[String],
     task: UnsupportedTask,

@@ -8,10 +8,10 @@
 //! Secrets, and [`left_to_kubernetes`] rejects the commands that do not apply to pods.
 //! `credentials_folder` writes the files with which a client logs in.
 
-pub(crate) mod credentials_folder;
+pub mod credentials_folder;
 pub mod deploy;
 pub mod kubernetes;
-pub(crate) mod left_to_kubernetes;
+pub mod left_to_kubernetes;
 pub mod nodes;
 pub mod recover;
 pub mod rotation;

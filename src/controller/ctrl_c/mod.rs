@@ -8,7 +8,7 @@
 //! that this process runs under. After any other SIGINT, such as one from `kill`, this process
 //! exits normally.
 
-use crate::files::environment;
+use paxos_ssh_interface::files::environment;
 use rustix::process::{Pid, Signal, getpid, kill_current_process_group};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::SignalsInfo;
@@ -17,17 +17,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 /// The received SIGINT signals, each with its sender.
-pub(crate) type Interrupts = SignalsInfo<WithOrigin>;
+pub type Interrupts = SignalsInfo<WithOrigin>;
 
 /// The environment variable in which `paxos lock` passes its process id to the command it runs.
-pub(crate) const LOCK_PID: &str = "PAXOS_LOCK_PID";
+pub const LOCK_PID: &str = "PAXOS_LOCK_PID";
 
 static INTERRUPTS: Mutex<Option<Interrupts>> = Mutex::new(None);
 
 static WAS_MISSED: AtomicBool = AtomicBool::new(false);
 
 /// Returns the process id of the `paxos lock` that this process runs under, directly or indirectly.
-pub(crate) fn enclosing_lock() -> Option<Pid> {
+pub fn enclosing_lock() -> Option<Pid> {
     Pid::from_raw(environment::text(LOCK_PID)?.parse().ok().filter(|pid| *pid > 0)?)
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn enclosing_lock() -> Option<Pid> {
 ///
 /// Call this function if and only if you also install a SIGINT handler. Recording disables the
 /// default action of SIGINT, so without a handler, Ctrl-C would not stop the process.
-pub(crate) fn listen() {
+pub fn listen() {
     let mut interrupts = INTERRUPTS.lock().unwrap_or_else(PoisonError::into_inner);
     if interrupts.is_none() {
         // If the handler cannot be installed, the process just exits normally after Ctrl-C.
@@ -45,13 +45,13 @@ pub(crate) fn listen() {
 
 /// Records that the user pressed Ctrl-C while a child's process group was in the foreground. The
 /// terminal signals only the foreground group, so this process did not receive that SIGINT.
-pub(crate) fn record_missed() {
+pub fn record_missed() {
     WAS_MISSED.store(true, Ordering::Relaxed);
 }
 
 /// Kills this process with SIGINT if Ctrl-C was pressed, and otherwise returns. Call this just
 /// before exiting.
-pub(crate) fn die_if_pressed() {
+pub fn die_if_pressed() {
     let Some(mut interrupts) = INTERRUPTS.lock().unwrap_or_else(PoisonError::into_inner).take()
     else {
         return;

@@ -9,10 +9,10 @@ use super::Checker;
 use super::groups::Host;
 use super::pods::USED_BY_KUBECTL;
 use super::values::{FileLine, OptionValue};
-use crate::files::home_path;
 use crate::host::connection::Connection;
 use crate::host::reach::login::Login;
 use crate::host::{Layout, pod, system};
+use paxos_ssh_interface::files::home_path;
 use std::path::{Path, PathBuf};
 
 /// Each of the following arrays lists the variables that can set one Ansible option, from lowest to

@@ -7,7 +7,7 @@
 use super::groups::Sources;
 use super::yaml::{Form, Scalar};
 use super::{Desired, PORT_DEFAULT};
-use crate::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 use std::collections::BTreeSet;
 use std::net::Ipv6Addr;
 use std::path::Path;
@@ -31,7 +31,7 @@ struct HostArgument {
 ///
 /// # Errors
 /// Fails if a host is malformed or listed twice, or if the resulting inventory is invalid.
-pub(crate) fn new_inventory(cluster: &str, args: &[String]) -> Result<String, Failure> {
+pub fn new_inventory(cluster: &str, args: &[String]) -> Result<String, Failure> {
     let mut targets = Vec::new();
     let mut seen = BTreeSet::new();
     for arg in args {

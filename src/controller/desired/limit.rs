@@ -13,14 +13,14 @@
 use super::Topology;
 use super::membership::ALL;
 use super::sidecars::SidecarHost;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use wildmatch::WildMatch;
 
 impl Topology {
     /// Returns the names of the nodes and `sidecars` that match `pattern`. Fails if a term matches
     /// nothing or the result is empty.
-    pub(crate) fn hosts_matching(
+    pub fn hosts_matching(
         &self,
         sidecars: &[SidecarHost],
         pattern: &str,

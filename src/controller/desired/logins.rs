@@ -17,10 +17,12 @@ use super::values::{FileLine, unusable};
 use super::yaml::{Entry, Value};
 use super::{Checker, NodeSpec};
 use crate::host::Layout;
-use crate::transport::pki::certify::PublicKey;
-use crate::transport::pki::identity::is_person_name;
-use crate::transport::pki::logins::{CaPrincipal, NONE, is_own_principal, is_verifiable};
-use crate::transport::pki::rights::Rights;
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::identity::is_person_name;
+use paxos_ssh_interface::transport::pki::logins::{
+    CaPrincipal, NONE, is_own_principal, is_verifiable,
+};
+use paxos_ssh_interface::transport::pki::rights::Rights;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) const ACCOUNTS: &str = "paxos_accounts";
@@ -31,7 +33,7 @@ const RIGHTS: &str = "admin, write, read, write:PREFIX, read:PREFIX, compact or 
 
 /// The accounts that an entry of `paxos_accounts` applies to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Grantee {
+pub enum Grantee {
     User(String),
     Group(String),
     All,
@@ -68,11 +70,11 @@ impl Grantee {
 }
 
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Logins {
+pub struct Logins {
     /// The permissions of the Unix accounts on each node's host, by node name. `None` stands for
     /// the inventory value `none`, which grants no permissions.
     pub(crate) accounts: BTreeMap<String, Vec<(Grantee, Option<Rights>)>>,
-    pub(crate) user_cas: Vec<CaPrincipal>,
+    pub user_cas: Vec<CaPrincipal>,
 }
 
 impl Checker {

@@ -42,20 +42,20 @@ pub(crate) mod sidecars;
 mod spelling;
 pub mod tuning;
 mod values;
-pub use crate::files::yaml;
+pub use paxos_ssh_interface::files::yaml;
 
 use super::host::NodePaths;
-use crate::files::environment;
 use crate::host::Layout;
 pub use crate::host::connection::Connection;
 use crate::host::system::settings_path;
-use crate::paxos::ballot::{NodeId, ProposerId};
-use crate::paxos::members::change::{RoleSet, is_node_name};
-use crate::paxos::quorum::QuorumSystem;
 use access::Access;
 use addresses::host_port;
 use groups::{Host, Origin, Sources, Tree};
 use logins::Logins;
+use paxos_ssh_core::paxos::ballot::{NodeId, ProposerId};
+use paxos_ssh_core::paxos::members::change::{RoleSet, is_node_name};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_interface::files::environment;
 use people::PEOPLE;
 pub use people::PlainKey;
 use problem::{Fault, InventoryError, Problem};
@@ -184,7 +184,7 @@ pub struct Desired {
     /// The machines and their roles.
     pub topology: Topology,
     pub(crate) sidecars: Vec<SidecarSpec>,
-    pub(crate) logins: Logins,
+    pub logins: Logins,
     /// The users and applications that log in with a listed public key instead of a certificate.
     pub people: Vec<PlainKey>,
 }
@@ -200,7 +200,7 @@ pub struct Topology {
     pub cluster: String,
     /// The nodes, in the order of the inventory. The list is never empty.
     pub nodes: Vec<NodeSpec>,
-    pub(crate) sidecars: Vec<SidecarHost>,
+    pub sidecars: Vec<SidecarHost>,
     /// The quorum system of the acceptors.
     pub quorums: QuorumSystem,
     /// The quorum sizes for phases 1 and 2, if the inventory sets them explicitly.
@@ -210,13 +210,6 @@ pub struct Topology {
 }
 
 impl Topology {
-    #[cfg(test)]
-    pub(crate) fn of(text: &str) -> Result<Topology, String> {
-        let sources = Sources { file: "i.yaml".into(), text: text.into(), ..Sources::default() };
-        let desired = Desired::from_sources(&sources, Path::new("/state"));
-        desired.map(|desired| desired.topology).map_err(|error| error.to_string())
-    }
-
     /// Returns whether the inventory assigns roles through groups such as `paxos_acceptors`.
     pub fn has_role_groups(&self) -> bool {
         let is_one = |group: &String| GROUPS.contains(&group.as_str());

@@ -19,8 +19,8 @@ use super::groups::{Host, Setting};
 use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::{Entry, Node, Value};
-use crate::transport::pki::identity::ListedKey;
-use crate::transport::pki::rights::Rights;
+use paxos_ssh_interface::transport::pki::identity::ListedKey;
+use paxos_ssh_interface::transport::pki::rights::Rights;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -196,7 +196,7 @@ impl PlainKey {
     ///
     /// # Errors
     /// The same as for [`PlainKey::line`].
-    pub(crate) fn listed(&self) -> Result<ListedKey, String> {
+    pub fn listed(&self) -> Result<ListedKey, String> {
         let listed = ListedKey::parse(&self.line()?)?;
         listed.ok_or_else(|| "the entry has no name".to_owned())
     }
@@ -241,7 +241,8 @@ mod tests {
 
     #[test]
     fn mappings_are_equal_in_any_order() {
-        let of = |text: &str| canonical(&crate::files::yaml::parse(text).unwrap().value);
+        let of =
+            |text: &str| canonical(&paxos_ssh_interface::files::yaml::parse(text).unwrap().value);
         let people = of("{a: {rights: read, key: k}, b: {rights: admin, key: l}}");
         assert_eq!(people, of("{b: {key: l, rights: admin}, a: {key: k, rights: read}}"));
         assert_ne!(people, of("{b: {rights: read, key: k}, a: {rights: admin, key: l}}"));
@@ -249,7 +250,7 @@ mod tests {
 
     #[test]
     fn spaces_in_permissions_are_read_as_everywhere_else() {
-        let key = crate::transport::pki::certify::new_key("").unwrap();
+        let key = paxos_ssh_interface::transport::pki::certify::new_key("").unwrap();
         let key = key.public_key().to_openssh().unwrap();
         let plain = "read,write:team/a";
         let mut accepted = 0;
@@ -266,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_second_key_and_a_group_without_its_prefix_cause_warnings() {
-        let key = crate::transport::pki::certify::new_key("").unwrap();
+        let key = paxos_ssh_interface::transport::pki::certify::new_key("").unwrap();
         let key = key.public_key().to_openssh().unwrap();
         let warnings = |keys: &str, groups: &str| {
             let people = format!("paxos_people: {{bob: {{rights: read, key: {keys}}}}}");

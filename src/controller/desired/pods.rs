@@ -9,8 +9,8 @@ use super::Checker;
 use super::groups::Host;
 use super::problem::Fault;
 use super::values::FileLine;
-use crate::files::home_path;
 use crate::host::pod::{CONTAINER, Pod, is_label, is_pod_name};
+use paxos_ssh_interface::files::home_path;
 
 const POD: &str = "ansible_kubectl_pod";
 const NAMESPACE: &str = "ansible_kubectl_namespace";

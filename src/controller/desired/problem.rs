@@ -1,9 +1,9 @@
 //! The errors that an inventory can have. Each error includes its file, its line and advice on how
 //! to fix it.
 
-use crate::files::yaml::YamlFault;
-use crate::paxos::quorum::QuorumError;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::quorum::QuorumError;
+use paxos_ssh_interface::files::yaml::YamlFault;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fmt;
 use std::path::PathBuf;
 use thiserror::Error;
@@ -251,6 +251,6 @@ impl From<InventoryError> for Failure {
 }
 
 /// Returns the sentence that tells a user without a usable inventory how to get one.
-pub(crate) fn init_hint() -> String {
+pub fn init_hint() -> String {
     ctl_hint!("To print a starter inventory, run {} or {}", "init HOST", "init --local")
 }

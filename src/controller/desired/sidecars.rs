@@ -11,13 +11,13 @@ use super::etcd_port::EtcdPort;
 use super::groups::{Host, Tree};
 use super::problem::Fault;
 use super::tuning::find_unusable;
-use crate::files::yaml::Value;
 use crate::host::Layout;
 use crate::host::connection::Connection;
-use crate::paxos::members::change::is_node_name;
-use crate::sidecar::settings::Values;
-use crate::transport::pki::identity::is_person_name;
-use crate::transport::pki::rights::Rights;
+use paxos_ssh_core::paxos::members::change::is_node_name;
+use paxos_ssh_interface::files::yaml::Value;
+use paxos_ssh_interface::transport::pki::identity::is_person_name;
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_server::sidecar::settings::Values;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -44,7 +44,7 @@ pub(super) const PORT_MIN: u16 = 1024;
 
 /// A host that should run a sidecar.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SidecarHost {
+pub struct SidecarHost {
     pub(crate) name: String,
     pub(crate) connection: Connection,
     /// The directory for all of the sidecar's files, or `None` for a system-wide installation.
@@ -74,7 +74,7 @@ pub(crate) struct SidecarSpec {
 
 /// Returns the identity used in the certificate of the sidecar on `host`.
 pub(crate) fn key_name(host: &str) -> String {
-    format!("{}{host}", crate::wire::show::access::SIDECAR_PREFIX)
+    format!("{}{host}", paxos_ssh_interface::command::show::access::SIDECAR_PREFIX)
 }
 
 impl Checker {

@@ -16,8 +16,8 @@ use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::Value;
 use super::{Checker, NodeSpec};
-use crate::config::{Location, read_some};
-use crate::files::yaml::{Entry, Node};
+use paxos_ssh_interface::files::yaml::{Entry, Node};
+use paxos_ssh_server::config::{Location, read_some};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,7 +9,7 @@ use super::Checker;
 use super::groups::{Host, Setting, VAULT_MARK};
 use super::problem::Fault;
 use super::yaml::{Form, Scalar, Value};
-use crate::files::home_path;
+use paxos_ssh_interface::files::home_path;
 use std::ops::RangeInclusive;
 use std::path::{Component, PathBuf};
 

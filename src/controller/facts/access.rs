@@ -10,15 +10,15 @@ use crate::host::{HostState, NodePaths, Wanted, names};
 use crate::keys::files::read_certificate;
 use crate::keys::newer::file_in;
 use crate::keys::{ClusterKeys, KeysError};
-use crate::paxos::ballot::NodeId;
-use crate::transport::pki::identity::{self, PEOPLE, Trust};
-use crate::transport::pki::logins::{ACCOUNTS, USER_CAS};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::identity::{self, PEOPLE, Trust};
+use paxos_ssh_interface::transport::pki::logins::{ACCOUNTS, USER_CAS};
 use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The contents of a node's three access list files. A missing file is treated as an empty list.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct AccessLists {
+pub struct AccessLists {
     pub people: String,
     pub accounts: String,
     pub user_cas: String,

@@ -13,13 +13,13 @@ use crate::keys::issuer::Issuer;
 use crate::keys::newer::bundles_in;
 use crate::keys::signers::AskPassphrase;
 use crate::keys::{ClusterKeys, SshTarget};
-use crate::transport::pki::identity::ListedKey;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::identity::ListedKey;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// A handle for operating on a cluster's machines.
-pub(crate) struct Cluster {
+pub struct Cluster {
     pub topology: Topology,
 
     /// The path of the inventory file. Error hints include it in the command lines that they
@@ -58,7 +58,7 @@ impl Cluster {
     }
 
     /// Returns the node called `name`, or an error if it is not in the inventory.
-    pub(crate) fn known_node(&self, name: &str) -> Result<&NodeSpec, Failure> {
+    pub fn known_node(&self, name: &str) -> Result<&NodeSpec, Failure> {
         self.topology.node(name).ok_or_else(|| self.unknown_node(name))
     }
 
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     /// Returns the nodes listed in `names`, or all nodes if `names` is empty.
-    pub(crate) fn named_nodes(&self, names: &[String]) -> Result<Vec<&NodeSpec>, Failure> {
+    pub fn named_nodes(&self, names: &[String]) -> Result<Vec<&NodeSpec>, Failure> {
         if names.is_empty() {
             return Ok(self.topology.nodes.iter().collect());
         }
@@ -99,18 +99,18 @@ impl Cluster {
     }
 
     /// Opens the cluster's keys. Returns `None` if they have not been created yet.
-    pub(crate) fn open_keys(&self) -> Result<Option<ClusterKeys>, Failure> {
+    pub fn open_keys(&self) -> Result<Option<ClusterKeys>, Failure> {
         Ok(ClusterKeys::open(&self.keys_dir, &self.topology.cluster)?)
     }
 
     /// Opens the cluster's keys. Fails if they have not been created yet.
-    pub(crate) fn existing_keys(&self) -> Result<ClusterKeys, Failure> {
+    pub fn existing_keys(&self) -> Result<ClusterKeys, Failure> {
         Ok(ClusterKeys::open_existing(&self.keys_dir, &self.topology.cluster)?)
     }
 
     /// Opens the cluster's keys, creating them if necessary, and locks them against other
     /// controllers.
-    pub(crate) fn open_or_make_keys(&self) -> Result<Issuer, Failure> {
+    pub fn open_or_make_keys(&self) -> Result<Issuer, Failure> {
         let mut issuer = Issuer::open_or_init(&self.keys_dir, &self.topology.cluster, self.prompt)?;
         issuer.plain_keys.clone_from(&self.plain_keys);
         Ok(issuer)
@@ -118,7 +118,7 @@ impl Cluster {
 
     /// Loads the controller's saved state. Returns `None` if no cluster has been deployed with this
     /// keys directory.
-    pub(crate) fn state(&self) -> Result<Option<ClusterState>, Failure> {
+    pub fn state(&self) -> Result<Option<ClusterState>, Failure> {
         Ok(ClusterState::load(&self.keys_dir, &self.topology.cluster)?)
     }
 
@@ -187,7 +187,7 @@ impl Cluster {
     ///
     /// This first connects to the SSH hosts, because a connection to a node may also be tunnelled
     /// through its host. An unreachable host is reported later, when its node is queried.
-    pub(crate) fn node_client(&self) -> Result<NodeClient, Failure> {
+    pub fn node_client(&self) -> Result<NodeClient, Failure> {
         // Skip the check for pods. A pod is reached only by its name, so its response already
         // proves which cluster it holds.
         let mut nodes = self.named_nodes(&[])?;

@@ -12,16 +12,16 @@ use super::state::{ClusterState, GenesisDelivery};
 use super::trust::CatchUp;
 use crate::host::HostState;
 use crate::host::found::{FileState, OtherBinary, PortHolder};
-use crate::paxos::ballot::NodeId;
-use crate::transport::pki::certify::PublicKey;
-use crate::wire::build::Build;
-use crate::wire::error::Failure;
-use crate::wire::show::access::AccessReport;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::command::show::access::AccessReport;
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::wire::build::Build;
+use paxos_ssh_interface::wire::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The observed state of one node and its host.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct NodeFacts {
+pub struct NodeFacts {
     /// Whether the node has a write-ahead log.
     pub log: bool,
     /// Whether the node has no log, and would create it on a file system in memory.
@@ -146,7 +146,7 @@ pub struct MemberOptions {
 
 /// All the observed state that the planner needs.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Facts {
+pub struct Facts {
     /// The controller's saved state, if the cluster has been deployed.
     pub state: Option<ClusterState>,
     /// Whether the cluster's keys exist.

@@ -18,7 +18,6 @@ use super::sidecar_files::inspect;
 use super::sidecars::warn_about_unknown;
 use super::state::ClusterState;
 use super::trust::compare as compare_trust;
-use crate::config::{Environment, Loaded, overlaps};
 use crate::desired::{Connection, Desired, NodeSpec};
 use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
@@ -27,12 +26,13 @@ use crate::host::wait::in_parallel;
 use crate::host::{HostState, Layout, NodePaths, Wanted, names};
 use crate::keys::newer::text_in;
 use crate::keys::{ClusterKeys, KeyFile, SshTarget};
-use crate::paxos::ballot::NodeId;
-use crate::transport::pki::certify::PublicKey;
-use crate::transport::pki::identity;
-use crate::wire::build::Build;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::access::AccessReport;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::command::show::access::AccessReport;
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::wire::build::Build;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_server::config::{Environment, Loaded, overlaps};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -42,7 +42,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Collects all the facts for a plan. If `limit` is given, only the sidecars in it are inspected.
 /// Fails if a required file exists but cannot be read.
-pub(crate) fn gather(
+pub fn gather(
     cluster: &Cluster,
     desired: &Desired,
     mut options: MemberOptions,
@@ -104,13 +104,15 @@ fn unresolved(node: &NodeSpec, members: &Membership) -> Option<String> {
     if is_known || node.dials_out() || node.connection.proxy_command().is_some() {
         return None;
     }
-    std::thread::spawn(move || sender.send(crate::names::resolve_address(&address).err()));
+    std::thread::spawn(move || {
+        sender.send(paxos_ssh_interface::names::resolve_address(&address).err())
+    });
     Some(response.recv_timeout(RESOLVE_TIMEOUT).ok()??.to_string())
 }
 
 /// Collects the facts that depend only on the topology. Unlike `gather`, this skips sidecars,
 /// account lookups and address resolution.
-pub(crate) fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
+pub fn of_nodes(cluster: &Cluster, options: MemberOptions) -> Result<Facts, Failure> {
     let facts = with_bundles_from_log(cluster, options, &BTreeMap::new())?;
     // A node may have refused a trust bundle from the replicated log. Only its status response
     // reveals such a bundle, so collect the facts again with these bundles included.
@@ -432,7 +434,9 @@ fn query_running_nodes(
 /// binaries support. An unreadable binary is reported later, when it is uploaded.
 fn check_binaries(cluster: &Cluster, facts: &mut Facts) {
     let mut builds = BTreeMap::from([(cluster.own_binary.clone(), Some(Build::own().clone()))]);
-    let read = |path: &PathBuf| Build::of(&crate::files::bounded::read_executable(path).ok()?);
+    let read = |path: &PathBuf| {
+        Build::of(&paxos_ssh_interface::files::bounded::read_executable(path).ok()?)
+    };
     let choice = Choice::of(cluster, facts.state.as_ref());
     let mut newest = Vec::new();
     for node in &cluster.topology.nodes {

@@ -8,13 +8,13 @@
 //! not need the recorded steps. The exception is a rolling restart. A restarted node looks like any
 //! other running node, so only the journal shows which nodes have been restarted.
 
-use crate::files::environment;
 use crate::host::unless_missing;
 use crate::host::wait::was_cut_short;
 use crate::keys::ignored;
-use crate::wire::build::Build;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::redact::without_private_keys;
+use paxos_ssh_interface::command::show::redact::without_private_keys;
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::wire::build::Build;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};

@@ -8,9 +8,9 @@ use super::state::ClusterState;
 use crate::desired::NodeSpec;
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
-use crate::paxos::members::change::is_node_name;
-use crate::wire::error::Failure;
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_core::paxos::members::change::is_node_name;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::wire::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The names and IDs of members. A name occurs twice if the nodes disagree about its ID.
@@ -100,7 +100,7 @@ impl Cluster {
 mod tests {
     use super::*;
     use crate::apply::rotation::test_cluster::TestCluster;
-    use paxos_ssh_protocol::internal::status::sample;
+    use paxos_ssh_interface::internal::status::sample;
 
     #[test]
     fn one_node_of_three_neither_hides_nor_invents_a_member() {

@@ -16,18 +16,18 @@
 
 pub(crate) mod access;
 pub mod cluster;
-pub(crate) mod found;
+pub mod found;
 pub mod gather;
-pub(crate) mod journal;
+pub mod journal;
 pub(crate) mod members;
 pub mod observe;
 pub(crate) mod old_releases;
 mod omitted;
-pub(crate) mod placement;
+pub mod placement;
 pub(crate) mod programs;
 pub mod settings_file;
 pub(crate) mod sidecar_files;
 pub(crate) mod sidecar_ports;
-pub(crate) mod sidecars;
+pub mod sidecars;
 pub mod state;
 pub(crate) mod trust;

@@ -3,9 +3,9 @@
 //! Such a node cannot talk to current nodes, so it cannot be upgraded while it runs. Its data
 //! directory and its keys remain readable.
 
-use crate::wire::build::{OLDEST_RELEASE, is_too_old};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::wire::build::{OLDEST_RELEASE, is_too_old};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// Fails if any of the running nodes that reported these `statuses` is too old.
 pub(crate) fn must_be_supported<'a>(

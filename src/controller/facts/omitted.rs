@@ -7,8 +7,8 @@ use super::cluster::Cluster;
 use super::found::{Facts, MemberOptions};
 use super::sidecars::Sidecar;
 use crate::desired::sidecars::SIDECARS;
-use crate::wire::error::Failure;
-use crate::wire::show::access::SIDECAR_PREFIX;
+use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
+use paxos_ssh_interface::wire::error::Failure;
 
 /// Takes the names of the form `sidecar@HOST` out of the list of `--remove`, and returns them.
 /// Fails if one of them is unknown, or is still in the inventory.

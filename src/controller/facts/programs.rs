@@ -7,7 +7,7 @@
 use super::cluster::Cluster;
 use super::journal::{Run, runs};
 use super::state::ClusterState;
-use crate::wire::build::{Build, is_too_old};
+use paxos_ssh_interface::wire::build::{Build, is_too_old};
 
 /// Why a deployment would install a binary.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

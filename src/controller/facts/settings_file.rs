@@ -2,11 +2,11 @@
 
 use super::cluster::Cluster;
 use super::state::{ClusterState, Founder};
-use crate::config::{Environment, Loaded};
 use crate::desired::tuning::put;
 use crate::desired::{NodeSpec, Topology};
 use crate::host::{HostState, NodePaths, names};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_server::config::{Environment, Loaded};
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -177,7 +177,7 @@ mod tests {
         let mut more = all;
         more.nodes.push(NodeSpec {
             name: "n4".into(),
-            id: crate::paxos::ballot::NodeId(4),
+            id: paxos_ssh_core::paxos::ballot::NodeId(4),
             ..more.nodes[2].clone()
         });
         assert_eq!(text(&more, Some(&state)), before);

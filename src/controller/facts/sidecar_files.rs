@@ -19,11 +19,11 @@ use crate::host::wait::in_parallel;
 use crate::keys::files::read_certificate;
 use crate::keys::issued::Target;
 use crate::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
-use crate::transport::pki::rights::Rights;
-use crate::wire::build::Build;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::wire::build::Build;
+use paxos_ssh_interface::wire::error::Failure;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
@@ -276,7 +276,7 @@ fn sources(port: &EtcdPort) -> (BTreeMap<String, PathBuf>, Option<String>) {
 
 /// The observed state of one sidecar, as input for the planner.
 #[derive(Debug, Clone)]
-pub(crate) struct SidecarFacts {
+pub struct SidecarFacts {
     pub sidecar: Sidecar,
     /// The path of the sidecar's installation record in the keys directory.
     pub record: PathBuf,

@@ -1,6 +1,6 @@
 //! The settings that control access to the ports on which a sidecar serves the etcd API.
 
-use crate::etcd::ports::Listen;
+use paxos_ssh_server::etcd::ports::Listen;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 

@@ -13,11 +13,11 @@ use crate::host::sidecar::call::{SidecarCall, SidecarState, Task};
 use crate::host::sidecar::paths::SidecarPaths;
 use crate::keys::ClusterKeys;
 use crate::keys::files::{list, make_directory};
-use crate::paxos::members::change::is_node_name;
-use crate::transport::pki::certify;
-use crate::transport::pki::identity::is_person_name;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::access::{AccessReport, SIDECAR_PREFIX};
+use paxos_ssh_core::paxos::members::change::is_node_name;
+use paxos_ssh_interface::command::show::access::{AccessReport, SIDECAR_PREFIX};
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::identity::is_person_name;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -41,13 +41,13 @@ pub(crate) struct Record {
 
 /// A sidecar that is in the inventory, is installed, or both.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Sidecar {
+pub struct Sidecar {
     /// How to reach the host. The inventory takes precedence over the record.
     pub(crate) connection: Connection,
     /// The locations of the sidecar's files. The record takes precedence over the inventory.
-    pub(crate) paths: SidecarPaths,
+    pub paths: SidecarPaths,
     /// The sidecar's entry in the inventory, or `None` if the inventory does not list it.
-    pub(crate) wanted: Option<SidecarHost>,
+    pub wanted: Option<SidecarHost>,
     pub(crate) record: Option<Record>,
 }
 
@@ -85,7 +85,7 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
 /// Returns a warning for each sidecar that is connected to a node, but is known neither from the
 /// inventory nor from the keys directory. Its host is not contacted, because the host's name comes
 /// from a node and cannot be trusted.
-pub(crate) fn warn_about_unknown(
+pub fn warn_about_unknown(
     cluster: &Cluster,
     reports: &BTreeMap<String, AccessReport>,
 ) -> Vec<String> {
@@ -113,7 +113,7 @@ pub(crate) fn warn_about_unknown(
 impl Sidecar {
     /// Returns the inventory's sidecars in order, followed by the installed sidecars that the
     /// inventory does not list.
-    pub(crate) fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
+    pub fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut records = Vec::from_iter(records(cluster)?.into_iter().map(Some));
         let mut positions = BTreeMap::new();
         for (at, record) in records.iter().flatten().enumerate() {
@@ -148,12 +148,12 @@ impl Sidecar {
         Ok(all)
     }
 
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         &self.paths.name
     }
 
     /// Returns the identity used in the sidecar's certificate.
-    pub(crate) fn key_name(&self) -> String {
+    pub fn key_name(&self) -> String {
         key_name(self.name())
     }
 

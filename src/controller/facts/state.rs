@@ -12,19 +12,21 @@
 //! Once the cluster exists, its replicated log is the authority on members and quorums. The state
 //! only caches the last reported membership. A deployment uses this copy if no node is running.
 
-use crate::advice::Advise;
 use crate::desired::{NodeSpec, Topology, role_names};
 use crate::host::program::Program;
 use crate::host::unless_missing;
-use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
-use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-use crate::paxos::members::change::RoleSet;
-use crate::paxos::quorum::QuorumSystem;
-use crate::transport::pki::certify;
-use crate::wire::build::is_too_old;
-use crate::wire::error::{Code, Failure};
-use crate::wire::log::genesis::{GenesisFile, Restored, encode_genesis};
-use crate::wire::show::report::{MemberReport, StatusReport};
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{
+    Configuration, ConfigurationNumber, Genesis, Member, Roles,
+};
+use paxos_ssh_core::paxos::members::change::RoleSet;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::command::show::report::{MemberReport, StatusReport};
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::wire::build::is_too_old;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_server::formats::log::genesis::{GenesisFile, Restored, encode_genesis};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -39,7 +41,7 @@ pub(crate) const REMOVED: &str = "removed-ids";
 
 /// The name of a temporary file that holds the backup during a restore. It is needed if the backup
 /// is compressed or is read from a pipe, and is kept until the restore is complete.
-pub(crate) const UNPACKED_BACKUP: &str = "restore.snapshot";
+pub const UNPACKED_BACKUP: &str = "restore.snapshot";
 
 /// The prefix of additional lines in [`REMOVED`]. Each holds the name of a member that was removed
 /// by the latest membership change.
@@ -210,7 +212,7 @@ pub struct ClusterState {
     /// The revision at which a restored cluster starts, which is higher than the backup's revision.
     /// `None` if the cluster was not restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) revision: Option<u64>,
+    pub revision: Option<u64>,
     /// The ids of members that were removed; see [`REMOVED`].
     #[serde(skip)]
     pub(crate) removed: BTreeSet<u64>,
@@ -582,7 +584,7 @@ impl From<StateError> for Failure {
 mod tests {
     use super::*;
     use crate::plan::planner::tests::three_nodes;
-    use crate::wire::log::genesis::decode_genesis;
+    use paxos_ssh_server::formats::log::genesis::decode_genesis;
     use std::os::unix::fs::PermissionsExt;
 
     fn formed() -> ClusterState {

@@ -15,11 +15,11 @@ use crate::keys::issued::IssuedState;
 use crate::keys::newer::{Newer, bundles_in, text_in};
 use crate::keys::people::new_key_note;
 use crate::keys::{ClusterKeys, OPERATOR};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::PublicKey;
-use crate::transport::pki::identity;
-use crate::transport::pki::trust_bundle::Revocation;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
@@ -80,7 +80,7 @@ impl Cluster {
     }
 
     /// Returns the keys as they would be after catching up with the hosts of `nodes`.
-    pub(crate) fn current_keys(&self, nodes: &[&NodeSpec]) -> Result<ClusterKeys, Failure> {
+    pub fn current_keys(&self, nodes: &[&NodeSpec]) -> Result<ClusterKeys, Failure> {
         let keys = self.existing_keys()?;
         Ok(self.with_hosts(nodes, |hosts| compare(&keys, hosts, &BTreeMap::new()))?.keys)
     }
@@ -152,9 +152,9 @@ impl Stuck {
 
 /// The result of comparing the keys directory with the hosts.
 #[derive(Debug, Clone)]
-pub(crate) struct CatchUp {
+pub struct CatchUp {
     /// The keys with the bundle to continue with. They are unchanged if `stuck` is set.
-    pub(crate) keys: ClusterKeys,
+    pub keys: ClusterKeys,
     /// Whether the bundle in `keys` differs from the one in the keys directory.
     pub(crate) is_changed: bool,
     pub(crate) stuck: Option<Stuck>,
@@ -163,7 +163,7 @@ pub(crate) struct CatchUp {
     /// A role whose CA another copy of the keys directory is replacing.
     pub(crate) foreign_rotation: Option<CaRole>,
     /// Tells the operator what changes, and which bundles were ignored.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 /// Returns the signed bundles of each host, including the one that `from_log` has for its node.

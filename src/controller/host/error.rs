@@ -3,7 +3,7 @@
 
 use super::NodePaths;
 use super::protocol::Answer;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use thiserror::Error;
 
 /// The hint for a login that may not write to the directories of the installation.
@@ -50,7 +50,7 @@ impl Answer {
     /// Converts [`Answer::Failed`] back into a `HostError`. Returns any other response unchanged.
     pub(crate) fn into_result(self, paths: &NodePaths) -> Result<Answer, HostError> {
         let Answer::Failed { what, reason, hint, is_disk_full } = self else { return Ok(self) };
-        let hint = crate::advice::decode(&hint);
+        let hint = paxos_ssh_interface::advice::decode(&hint);
         Err(HostError { is_disk_full, ..HostError::new(paths, what, reason, hint) })
     }
 }

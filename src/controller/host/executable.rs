@@ -4,7 +4,7 @@ use super::checksum::Checksums;
 use super::found::{FileState, OtherBinary};
 use super::protocol::Digest;
 use super::ps;
-use crate::wire::build::Build;
+use paxos_ssh_interface::wire::build::Build;
 use std::collections::HashMap;
 use std::fs;
 use std::io;
@@ -35,7 +35,7 @@ pub(crate) fn binary_info(path: &Path) -> io::Result<BinaryInfo> {
     {
         return Ok(binary_info.clone());
     }
-    let bytes = crate::files::bounded::read_executable(path)?;
+    let bytes = paxos_ssh_interface::files::bounded::read_executable(path)?;
     let version = Build::of(&bytes).map(|build| build.version);
     let binary_info = (sha256(path)?, version);
     cache.insert(path.to_owned(), (length, modified, binary_info.clone()));
@@ -44,7 +44,7 @@ pub(crate) fn binary_info(path: &Path) -> io::Result<BinaryInfo> {
 
 /// Describes an installed binary. Returns `None` if the file is unreadable or not a `paxos` binary.
 pub(crate) fn describe(path: &Path) -> Option<OtherBinary> {
-    let bytes = crate::files::bounded::read_executable(path).ok()?;
+    let bytes = paxos_ssh_interface::files::bounded::read_executable(path).ok()?;
     let Build { version, cluster_versions } = Build::of(&bytes)?;
     Some(OtherBinary { version, cluster_versions })
 }

@@ -1,6 +1,6 @@
 //! Types used in [`HostState`](super::HostState) to describe file comparisons and port conflicts.
 
-use crate::wire::build::{Build, OLDEST_RELEASE, SERVING_VERSION};
+use paxos_ssh_interface::wire::build::{Build, OLDEST_RELEASE, SERVING_VERSION};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 

@@ -16,15 +16,15 @@ use super::protocol::{Answer, Call};
 use super::remains::Remains;
 use super::sidecar::paths::SidecarPaths;
 use super::{Halt, Halted, HostState, NodePaths, Wanted, release};
-use crate::wire::error::REPORT_DEFECT;
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::wire::error::REPORT_DEFECT;
 use std::path::{Path, PathBuf};
 
 /// Describes [`Host::fetch_executable`] in error and progress messages.
 pub(crate) const FETCH: &str = "download its binary";
 
 /// A machine or pod that runs nodes or sidecars.
-pub(crate) trait Host: Send + Sync {
+pub trait Host: Send + Sync {
     /// Executes a call on the host and returns the response.
     fn call(&self, call: Call) -> Result<Answer, HostError>;
 

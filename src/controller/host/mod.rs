@@ -57,17 +57,17 @@ pub mod reach;
 pub(crate) mod release;
 pub mod remains;
 pub(crate) mod remove;
-pub(crate) mod sidecar;
+pub mod sidecar;
 pub mod started;
 pub mod system;
 pub mod unit;
 pub mod wait;
-pub(crate) mod watch;
+pub mod watch;
 
-use crate::files::home_path;
-use crate::transport::pki::no_follow::{self, Confined};
 use connection::Connection;
 use found::{FileState, OtherBinary, PortHolder};
+use paxos_ssh_interface::files::home_path;
+use paxos_ssh_interface::transport::pki::no_follow::{self, Confined};
 use process::Identity;
 use serde::{Deserialize, Serialize};
 use started::Outdated;
@@ -76,7 +76,7 @@ use std::{fs, io};
 
 /// The names of the files in a node's data directory.
 pub mod names {
-    use crate::transport::pki::{identity, logins};
+    use paxos_ssh_interface::transport::pki::{identity, logins};
 
     /// The node's copy of the `paxos` binary.
     pub const EXECUTABLE: &str = "paxos";
@@ -86,16 +86,16 @@ pub mod names {
     /// initialised its log from it.
     pub const GENESIS: &str = "genesis.yaml";
     /// A backup to restore from. It exists until the node has loaded it.
-    pub const BACKUP: &str = crate::wire::log::genesis::BACKUP_FILE;
+    pub const BACKUP: &str = paxos_ssh_server::formats::log::genesis::BACKUP_FILE;
     /// The instructions for an unsafe recovery from quorum loss. The file exists until the node has
     /// applied them.
-    pub const UNSAFE_RECOVERY: &str = crate::wire::log::recovery_file::RECOVERY_FILE;
+    pub const UNSAFE_RECOVERY: &str = paxos_ssh_server::formats::log::recovery_file::RECOVERY_FILE;
     /// The directory of keys and certificates.
     pub const KEYS: &str = "keys";
     /// The directory of the write-ahead log.
     pub const LOG: &str = "log";
     /// The log file that receives the node's standard output and standard error.
-    pub const OUTPUT: &str = crate::telemetry::log_file::NODE_LOG;
+    pub const OUTPUT: &str = paxos_ssh_server::telemetry::log_file::NODE_LOG;
     /// The node's pid file.
     pub const PID: &str = "paxos.pid";
     /// Checksums of the files that the node was last started with. See [`started`](super::started).
@@ -142,16 +142,16 @@ pub mod names {
     pub(crate) const CLUSTER_VERSION: &str = "/survey/cluster-version";
 
     /// A virtual file that lists the clusters with a node or a sidecar on the host, one per line.
-    pub(crate) const INSTALLED_CLUSTERS: &str = "/survey/clusters";
+    pub const INSTALLED_CLUSTERS: &str = "/survey/clusters";
 
     /// A virtual file that exists while a run of `paxos-ctl` holds the host's [`LOCK`].
     pub(crate) const LOCK_HELD: &str = "/survey/lock-held";
 
     /// The file in which the node saves the newest trust bundle (CA keys and revocations) that it
     /// has put into effect.
-    pub const BUNDLE: &str = crate::transport::pki::keyring::KEPT;
+    pub const BUNDLE: &str = paxos_ssh_server::network::keyring::KEPT;
     /// The node's local Unix socket.
-    pub const SOCKET: &str = crate::wire::local::SOCKET_NAME;
+    pub const SOCKET: &str = paxos_ssh_interface::wire::local::SOCKET_NAME;
 
     /// The entries of a data directory that belong to the node. Removing a node deletes only these
     /// entries.

@@ -1,7 +1,7 @@
 //! Runs one command on a node and collects its output, within a deadline and a size limit.
 
 use super::reach::run::CommandOutput;
-use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
+use paxos_ssh_client::endpoint::{ChannelEvent, NodeEndpoint};
 use std::time::Duration;
 
 /// The size limit for a response. It is large enough for the status of a thousand members, or for
@@ -42,8 +42,9 @@ pub(crate) async fn run_on_node(
     };
     match tokio::time::timeout(limit, stream).await {
         Ok(result) => result,
-        Err(_elapsed) => {
-            Err(format!("it did not respond within {}", crate::advice::rounded(limit)))
-        }
+        Err(_elapsed) => Err(format!(
+            "it did not respond within {}",
+            paxos_ssh_interface::advice::rounded(limit)
+        )),
     }
 }

@@ -10,7 +10,7 @@
 
 use super::protocol::AGENT;
 use super::reach::tunnel::TUNNEL;
-use crate::transport::client::config_text::escape_tokens;
+use paxos_ssh_interface::transport::client::config_text::escape_tokens;
 use serde::{Deserialize, Serialize};
 
 /// The name of the `kubectl` binary, which is looked up in `PATH`.

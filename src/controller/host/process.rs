@@ -9,7 +9,7 @@
 
 use super::wait::{becomes_true, poll_until};
 use super::{ps, system};
-use crate::transport::pki::no_follow;
+use paxos_ssh_interface::transport::pki::no_follow;
 use procfs_core::FromRead;
 use procfs_core::process::{Stat, StatFlags};
 use rustix::io::Errno;
@@ -269,7 +269,7 @@ pub fn catches_hangup(pid: u32) -> bool {
 }
 
 /// Returns whether this process ignores `signal`. Returns false if `/proc` is unavailable.
-pub(crate) fn is_ignored(signal: Signal) -> bool {
+pub fn is_ignored(signal: Signal) -> bool {
     Stat::from_file("/proc/self/stat").is_ok_and(|stat| has_signal(stat.sigignore, signal))
 }
 

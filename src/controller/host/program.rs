@@ -10,8 +10,8 @@
 
 use super::executable::sha256;
 use super::{release, unless_missing};
-use crate::wire::build::Build;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::build::Build;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;
@@ -43,7 +43,7 @@ impl Program {
             let message = format!("cannot read the binary {}: {error}", file.display());
             Failure::new(Code::NotFound, message, "give the path of a paxos binary: --binary FILE")
         };
-        let bytes = crate::files::bounded::read_executable(file).map_err(unable)?;
+        let bytes = paxos_ssh_interface::files::bounded::read_executable(file).map_err(unable)?;
         let Some(Build { version, cluster_versions }) = Build::of(&bytes) else {
             let message = format!("{} is not a paxos binary", file.display());
             let hint = "use a paxos or paxos-ctl binary that was built for the hosts";

@@ -2,7 +2,7 @@
 //! host.
 //!
 //! The agent first sends a [`Hello`], and then sends one [`Answer`] for each [`Call`], in order.
-//! Messages are framed by [`crate::wire::agent_frame`]. The controller rejects an agent with a
+//! Messages are framed by [`paxos_ssh_interface::wire::agent_frame`]. The controller rejects an agent with a
 //! different protocol version. That is rare, because both sides are usually the same build.
 
 use super::found::PortHolder;
@@ -11,8 +11,8 @@ use super::probed::{Dial, Dialled, Probed};
 use super::remains::Remains;
 use super::sidecar::call::{SidecarCall, SidecarState};
 use super::{Halt, Halted, HostState, NodePaths, names};
-use crate::files::home_path;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::files::home_path;
+use paxos_ssh_interface::wire::error::Failure;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ pub struct Hello {
 
 /// A request to a [`Host`](super::interface::Host); see [`interface`](super::interface).
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Call {
+pub enum Call {
     /// Inspect the node's files and process without changing anything.
     Find {
         #[serde(rename = "place")]
@@ -252,7 +252,7 @@ impl Call {
 
 /// The result of a call.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub enum Answer {
     /// The call succeeded and has no return value.
     Done,
     /// The state of the host.

@@ -1,12 +1,12 @@
 //! A summary of a stopped node's write-ahead log. Recovery from quorum loss compares these
 //! summaries to choose among the surviving nodes.
 
-use crate::paxos::ballot::Slot;
-use crate::paxos::members::unsafe_recovery::known_chosen;
-use crate::paxos::message::{Entry, Payload, Vote};
-use crate::paxos::record::Recovered;
-use crate::wire::log::recovery_file::encode_vote;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::members::unsafe_recovery::known_chosen;
+use paxos_ssh_core::paxos::message::{Entry, Payload, Vote};
+use paxos_ssh_core::paxos::record::Recovered;
+use paxos_ssh_server::formats::log::recovery_file::encode_vote;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::collections::BTreeMap;
@@ -99,8 +99,8 @@ impl Remains {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{Ballot, Incarnation, ProposalNumber};
-    use crate::wire::log::recovery_file::decode_vote;
+    use paxos_ssh_core::paxos::ballot::{Ballot, Incarnation, ProposalNumber};
+    use paxos_ssh_server::formats::log::recovery_file::decode_vote;
 
     fn entry(bytes: Vec<u8>) -> Arc<Entry<Bytes>> {
         Arc::new(Entry { payload: Payload::Command(Bytes::from(bytes)), ..Entry::noop() })

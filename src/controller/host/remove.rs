@@ -2,8 +2,8 @@
 //! files are kept.
 
 use super::unless_missing;
-use crate::telemetry::log_file::{NODE_LOG, SIDECAR_LOG, rotated_names};
-use crate::transport::pki::no_follow::Confined;
+use paxos_ssh_interface::transport::pki::no_follow::Confined;
+use paxos_ssh_server::telemetry::log_file::{NODE_LOG, SIDECAR_LOG, rotated_names};
 use std::fs::{self, DirEntry};
 use std::io;
 use std::path::PathBuf;

@@ -14,9 +14,9 @@
 //! unnecessarily.
 
 use super::{Layout, NodePaths, in_keys, names};
-use crate::config::{Environment, Loaded};
-use crate::transport::pki::certify;
-use crate::transport::pki::no_follow::Confined;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::no_follow::Confined;
+use paxos_ssh_server::config::{Environment, Loaded};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::{fs, io};
@@ -153,7 +153,7 @@ pub(crate) fn has_log(paths: &NodePaths, directory: &Confined) -> io::Result<boo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::transport::pki::identity;
+    use paxos_ssh_interface::transport::pki::identity;
     use std::fs;
 
     #[test]

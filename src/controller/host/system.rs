@@ -17,9 +17,9 @@
 
 use super::protocol::Digest;
 use super::{Layout, NodePaths, names, unless_missing};
-use crate::files::environment;
-use crate::transport::pki::no_follow::{Account, Confined};
-use crate::wire::local::{ACCOUNTS_ROOT, SOCKET_NAME, accounts_directory};
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::transport::pki::no_follow::{Account, Confined};
+use paxos_ssh_interface::wire::local::{ACCOUNTS_ROOT, SOCKET_NAME, accounts_directory};
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};

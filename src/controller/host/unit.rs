@@ -26,12 +26,12 @@
 //! [`become_service`]: super::agent::background::become_service
 
 use super::system::{ACCOUNT, SETTINGS, STATE};
-use crate::wire::error::Code;
+use paxos_ssh_interface::wire::error::Code;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub use crate::daemon::START_TIMEOUT;
+pub use paxos_ssh_server::daemon::START_TIMEOUT;
 
 /// The template's name.
 pub const TEMPLATE: &str = "paxos@.service";

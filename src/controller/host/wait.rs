@@ -4,7 +4,7 @@
 //! exception is a step that waits for a node to replay its log or to catch up, which may take an
 //! hour. Such a wait is aborted shortly after the signal, and the step is left unfinished.
 
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -59,12 +59,12 @@ fn stop() -> MutexGuard<'static, Option<Stop>> {
 }
 
 /// Records the stop signal for the current run. Pass `None` at the start of a run to clear it.
-pub(crate) fn set_stop(signal: Option<&'static str>) {
+pub fn set_stop(signal: Option<&'static str>) {
     *stop() = signal.map(|signal| Stop { signal, at: Instant::now(), has_ended_wait: false });
 }
 
 /// Returns whether a stop signal aborted a wait in the latest run, leaving a step unfinished.
-pub(crate) fn was_cut_short() -> bool {
+pub fn was_cut_short() -> bool {
     stop().as_ref().is_some_and(|stop| stop.has_ended_wait)
 }
 

@@ -11,7 +11,7 @@
 use super::files::{append, list, read_certificate, read_optional};
 use super::people::CERTIFICATE;
 use super::{ClusterKeys, Issuer, KeysError};
-use crate::transport::pki::certify::{self, Certificate};
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate};
 use std::collections::BTreeMap;
 use std::path::Path;
 

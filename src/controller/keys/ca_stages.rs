@@ -15,10 +15,10 @@ use super::files::{exists, read_key, read_public, write_text};
 use super::issuer::{Issuer, ca_file};
 use super::supplied::{is_supplied, set_aside};
 use super::{ClusterKeys, KeysError};
-use crate::transport::pki::bundle::{Ca, CaRole, CaStage};
-use crate::transport::pki::certify::{self, PublicKey};
-use crate::transport::pki::identity;
-use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage};
+use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::fs::{self, File};
 
 /// The file with the new CA's public key, once the rotation has listed the users whom its next
@@ -27,7 +27,7 @@ pub(crate) const PAUSED: &str = "paused";
 
 /// The stage of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub enum Phase {
     /// There is one CA, and no rotation.
     Settled,
     /// Nodes start to accept the new CA. The old CA still signs.
@@ -348,7 +348,7 @@ impl Issuer {
 mod tests {
     use super::*;
     use crate::keys::tests::{issue, issuer, new_keys};
-    use crate::transport::pki::certify::Certificate;
+    use paxos_ssh_interface::transport::pki::certify::Certificate;
     use std::time::Duration;
 
     const ROLE: CaRole = CaRole::Operator;
@@ -417,7 +417,11 @@ mod tests {
         let new = read_public(folder.path(), "root.new").unwrap().unwrap();
         assert_eq!(stages.keys().root().key_data(), old.key_data());
         let kept = [stages.keys().bundle_file().text.into(), before.into()].into_iter();
-        assert_eq!(crate::store::bundles::place_to_drop(kept), 1, "stores keep this one longest");
+        assert_eq!(
+            paxos_ssh_core::store::bundles::place_to_drop(kept),
+            1,
+            "stores keep this one longest"
+        );
         assert_eq!(signed_by(&stages, [&old, &new]), [true, true]);
         stages.switch(role).unwrap();
         assert_eq!(stages.keys().root().key_data(), new.key_data(), "nodes are given this one");

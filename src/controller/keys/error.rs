@@ -2,12 +2,12 @@
 //!
 //! A message must never include a private key or a passphrase.
 
-use crate::advice::{Advise, decode, rounded};
-use crate::transport::client::config_text::Unwritable;
-use crate::transport::pki::bundle::{BundleError, CaRole};
-use crate::transport::pki::certify::IssueError;
-use crate::transport::pki::identity::TrustError;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::advice::{Advise, decode, rounded};
+use paxos_ssh_interface::transport::client::config_text::Unwritable;
+use paxos_ssh_interface::transport::pki::bundle::{BundleError, CaRole};
+use paxos_ssh_interface::transport::pki::certify::IssueError;
+use paxos_ssh_interface::transport::pki::identity::TrustError;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Reads and writes the files in a keys directory.
 
 use super::KeysError;
-use crate::files::encoding;
 use crate::host::unless_missing;
-use crate::transport::pki::certify::{self, Certificate, PublicKey};
+use paxos_ssh_interface::files::encoding;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PublicKey};
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -62,11 +62,11 @@ pub(super) fn read_public(directory: &Path, name: &str) -> Result<Option<PublicK
     read_key(&directory.join(format!("{name}.pub")))
 }
 
-pub(crate) fn read_key(path: &Path) -> Result<Option<PublicKey>, KeysError> {
+pub fn read_key(path: &Path) -> Result<Option<PublicKey>, KeysError> {
     read_optional(path)?.map(|text| parse_public(path, &text)).transpose()
 }
 
-pub(crate) fn parse_public(path: &Path, line: &str) -> Result<PublicKey, KeysError> {
+pub fn parse_public(path: &Path, line: &str) -> Result<PublicKey, KeysError> {
     PublicKey::from_openssh(line.trim())
         .map_err(|error| KeysError::malformed(path, format!("invalid public key: {error}")))
 }

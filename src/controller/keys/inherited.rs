@@ -8,22 +8,22 @@
 use super::files::read_public;
 use super::issuer::ca_file;
 use super::{ClusterKeys, Issuer, KeysError, OPERATOR, read_keys};
-use crate::paxos::ballot::ClusterId;
-use crate::transport::pki::bundle::{CaRole, fingerprint};
-use crate::transport::pki::certify::load_key_file;
-use crate::transport::pki::revocations::merged_revocations;
-use crate::transport::pki::revoked_names::RevokedName;
-use crate::transport::pki::trust_bundle::{Bundle, Revocation};
-use crate::wire::error::{Code, Failure};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::ClusterId;
+use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
+use paxos_ssh_interface::transport::pki::certify::load_key_file;
+use paxos_ssh_interface::transport::pki::revocations::merged_revocations;
+use paxos_ssh_interface::transport::pki::revoked_names::RevokedName;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
 /// Returns whether `word` is a key's SHA-256 fingerprint. A bundle's parser checks only its prefix.
-pub(crate) fn is_fingerprint(word: &str) -> bool {
+pub fn is_fingerprint(word: &str) -> bool {
     let digest = word.strip_prefix("SHA256:").and_then(|it| BASE64_STANDARD_NO_PAD.decode(it).ok());
     digest.is_some_and(|digest| digest.len() == Sha256::output_size())
 }
@@ -41,10 +41,7 @@ fn revoked_keys(bundle: &Bundle) -> impl Iterator<Item = String> {
 /// Each later bundle is signed by a root key that its predecessor lists. A second chain can only
 /// come from a compromised node. The backup cannot show which chain is the forged one, so all of
 /// them count: a forgery can then revoke keys, but cannot hide a revocation.
-pub(crate) fn bundles_in_backup(
-    cluster: ClusterId,
-    published: &[(u64, Bytes)],
-) -> (Vec<Bundle>, usize) {
+pub fn bundles_in_backup(cluster: ClusterId, published: &[(u64, Bytes)]) -> (Vec<Bundle>, usize) {
     let mut verified_bundles = Vec::new();
     let mut chains: Vec<Bundle> = Vec::new();
     for text in published.iter().filter_map(|(_, signed)| std::str::from_utf8(signed).ok()) {
@@ -70,7 +67,7 @@ pub(crate) fn bundles_in_backup(
 
 /// Searches the subdirectories of `folder` for keys directories of `cluster`, and returns their
 /// bundles.
-pub(crate) fn bundles_in_folder(cluster: ClusterId, folder: &Path) -> Vec<Bundle> {
+pub fn bundles_in_folder(cluster: ClusterId, folder: &Path) -> Vec<Bundle> {
     let directories = super::files::list(folder).unwrap_or_default();
     let all = directories.iter().filter_map(|directory| read_keys(directory).ok().flatten());
     all.filter(|keys| keys.cluster_id() == cluster).map(|keys| keys.bundle).collect()
@@ -93,17 +90,17 @@ fn disputed_names(old: &[Bundle], merged: &[Revocation]) -> Vec<Revocation> {
 
 /// The revocations that a restored cluster takes over.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Inheritance {
+pub struct Inheritance {
     /// The fingerprints of revoked keys.
-    pub(crate) keys: BTreeSet<String>,
+    pub keys: BTreeSet<String>,
     /// The revocations of names, serial numbers and key IDs. Empty unless a CA is reused.
-    pub(crate) certificates: Vec<Revocation>,
+    pub certificates: Vec<Revocation>,
 }
 
 impl Inheritance {
     /// Collects the revocations of the `old` bundles for the cluster whose keys are, or will be, in
     /// `directory`. Fails if that cluster would use a CA that the old one has revoked.
-    pub(crate) fn of(old: &[Bundle], directory: &Path) -> Result<Inheritance, Failure> {
+    pub fn of(old: &[Bundle], directory: &Path) -> Result<Inheritance, Failure> {
         let keys: BTreeSet<String> = old.iter().flat_map(revoked_keys).collect();
         let mut reuses_ca = false;
         for role in CaRole::ALL {
@@ -131,7 +128,7 @@ impl Inheritance {
         Ok(Inheritance { keys, certificates })
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.certificates.is_empty()
     }
 }
@@ -139,7 +136,7 @@ impl Inheritance {
 impl ClusterKeys {
     /// Returns the fingerprints of the revoked keys that could log in to another cluster. The keys
     /// of this cluster's nodes and CAs are left out, as far as this directory knows them.
-    pub(crate) fn revoked_user_keys(&self) -> Result<BTreeSet<String>, KeysError> {
+    pub fn revoked_user_keys(&self) -> Result<BTreeSet<String>, KeysError> {
         let mut own = self.past_signers()?;
         own.extend(self.issued()?.into_iter().filter(|it| it.person.is_none()).map(|it| it.key));
         Ok(revoked_keys(&self.bundle).filter(|print| !own.contains(print)).collect())

@@ -15,14 +15,14 @@ use super::files::{append, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer, RANDOM_SERIALS};
 use super::nodes::NODE_KEY;
 use super::{ClusterKeys, DAY, KeysError};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
-use crate::transport::pki::diagnosis::Presented;
-use crate::transport::pki::identity;
-use crate::transport::pki::logins::is_company_user;
-use crate::transport::pki::revoked_names::RevokedName;
-use crate::transport::pki::rights::Rights;
-use crate::transport::pki::trust_bundle::Revocation;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
+use paxos_ssh_interface::transport::pki::diagnosis::Presented;
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::logins::is_company_user;
+use paxos_ssh_interface::transport::pki::revoked_names::RevokedName;
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,31 +38,31 @@ const EXPIRY_MARGIN: Duration = DAY;
 
 /// A certificate from the file `issued`, with its status according to the trust bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Issued {
-    pub(crate) serial: u64,
-    pub(crate) key_id: String,
+pub struct Issued {
+    pub serial: u64,
+    pub key_id: String,
     /// The role of the CA that signed it.
-    pub(crate) role: CaRole,
+    pub role: CaRole,
     /// The person or application that owns the certificate. `None` for node certificates.
-    pub(crate) person: Option<String>,
+    pub person: Option<String>,
     /// Fingerprint of the key.
-    pub(crate) key: String,
+    pub key: String,
     pub(crate) valid_after: SystemTime,
-    pub(crate) valid_before: SystemTime,
+    pub valid_before: SystemTime,
     /// The trust bundle entry that revokes the certificate, if any.
-    pub(crate) revoked_by: Option<String>,
+    pub revoked_by: Option<String>,
     /// The reason for the revocation, if one was given.
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
     /// The permissions that the certificate grants. `None` for a node's certificate, or if the keys
     /// directory has no copy of the certificate.
-    pub(crate) permissions: Option<Rights>,
+    pub permissions: Option<Rights>,
     /// Whether the bundle still lists the CA that signed it, or `None` if that is unknown.
     is_ca_trusted: Option<bool>,
 }
 
 /// Whether nodes accept a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum IssuedState {
+pub enum IssuedState {
     Valid,
     NotValidYet,
     Expired,
@@ -74,7 +74,7 @@ pub(crate) enum IssuedState {
 }
 
 impl Issued {
-    pub(crate) fn state(&self, now: SystemTime) -> IssuedState {
+    pub fn state(&self, now: SystemTime) -> IssuedState {
         match self.is_ca_trusted {
             _ if self.revoked_by.is_some() => IssuedState::Revoked,
             _ if self.valid_before <= now => IssuedState::Expired,
@@ -88,7 +88,7 @@ impl Issued {
 
 /// The subject of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Target {
+pub enum Target {
     /// The certificate with this serial.
     Serial(u64),
     /// The certificate with this key ID, whichever copy of the keys directory issued it.
@@ -105,18 +105,18 @@ pub(crate) enum Target {
 
 /// The result of a revocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Revoked {
+pub struct Revoked {
     /// The trust bundle entries that revoke the target, including entries that already existed.
-    pub(crate) revocations: Vec<Revocation>,
+    pub revocations: Vec<Revocation>,
     /// Whether any entry was added.
-    pub(crate) changed: bool,
+    pub changed: bool,
     /// The bundle's epoch.
-    pub(crate) epoch: u64,
+    pub epoch: u64,
 }
 
 impl Revoked {
     /// Returns the revocations in the trust bundle's text format.
-    pub(crate) fn lines(&self) -> Vec<String> {
+    pub fn lines(&self) -> Vec<String> {
         self.revocations.iter().map(Revocation::to_string).collect()
     }
 }
@@ -133,14 +133,14 @@ struct RevocationRecord {
 
 /// Why a revocation is made, and by which command.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RevocationCause<'a> {
-    pub(crate) reason: &'a str,
+pub struct RevocationCause<'a> {
+    pub reason: &'a str,
     /// Identifies a `keys revoke` command. It stays the same when the command is resumed.
-    pub(crate) request: Option<&'a str>,
+    pub request: Option<&'a str>,
 }
 
 /// Returns a new value for [`RevocationCause::request`].
-pub(crate) fn new_request() -> String {
+pub fn new_request() -> String {
     format!("request-{:x}", rand::random::<u64>())
 }
 
@@ -159,7 +159,7 @@ struct RevokeRequestRecord {
 
 impl ClusterKeys {
     /// Returns all issued certificates, oldest first.
-    pub(crate) fn issued(&self) -> Result<Vec<Issued>, KeysError> {
+    pub fn issued(&self) -> Result<Vec<Issued>, KeysError> {
         let text = read_optional(&self.directory.join(ISSUED))?.unwrap_or_default();
         let records: Vec<RevocationRecord> = self.records()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
@@ -194,7 +194,7 @@ impl ClusterKeys {
     }
 
     /// Returns the name and permissions in a person's certificate, without verifying it.
-    pub(crate) fn grant_of(&self, certificate: &Certificate) -> Option<PersonGrant> {
+    pub fn grant_of(&self, certificate: &Certificate) -> Option<PersonGrant> {
         PersonGrant::of(certificate, &self.bundle.cluster)
     }
 
@@ -490,7 +490,7 @@ impl Issuer {
 mod tests {
     use super::*;
     use crate::keys::tests::{issue, key_line, new_keys};
-    use crate::paxos::ballot::NodeId;
+    use paxos_ssh_core::paxos::ballot::NodeId;
 
     const HOUR: Duration = Duration::from_secs(3600);
 

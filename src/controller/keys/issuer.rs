@@ -16,15 +16,15 @@ use super::files::{
 use super::lock::take_lock;
 use super::signers::{AskPassphrase, Signers};
 use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SshTarget, ignored, own_lines};
-use crate::files::file_lock::FileLock;
-use crate::paxos::ballot::ClusterId;
-use crate::transport::pki::bundle::{Ca, CaRole, CaStage};
-use crate::transport::pki::ca_key::CaKey;
-use crate::transport::pki::certify::{
+use paxos_ssh_core::paxos::ballot::ClusterId;
+use paxos_ssh_interface::files::file_lock::FileLock;
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage};
+use paxos_ssh_interface::transport::pki::ca_key::CaKey;
+use paxos_ssh_interface::transport::pki::certify::{
     self, Algorithm, Certificate, IssueError, PrivateKey, PublicKey,
 };
-use crate::transport::pki::identity::{self, ListedKey};
-use crate::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::transport::pki::identity::{self, ListedKey};
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use rand::RngExt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};

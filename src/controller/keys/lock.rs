@@ -3,7 +3,7 @@
 use super::KeysError;
 use super::files::read_optional;
 use super::issuer::LOCK;
-use crate::files::file_lock::FileLock;
+use paxos_ssh_interface::files::file_lock::FileLock;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;

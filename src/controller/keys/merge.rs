@@ -7,9 +7,9 @@
 //! highest-epoch bundle that lists no revoked CA, unless this copy has changed its own list at a
 //! later epoch.
 
-use crate::transport::pki::bundle::{Ca, CaRole, fingerprint};
-use crate::transport::pki::revocations::merged_revocations;
-use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, fingerprint};
+use paxos_ssh_interface::transport::pki::revocations::merged_revocations;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// What a copy of the keys directory knows about its own past. Keys are given as fingerprints.
@@ -141,10 +141,10 @@ pub(crate) fn merge(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::ClusterId;
-    use crate::transport::pki::bundle::CaStage;
-    use crate::transport::pki::certify::{self, PublicKey};
-    use crate::transport::pki::revoked_names::RevokedName;
+    use paxos_ssh_core::paxos::ballot::ClusterId;
+    use paxos_ssh_interface::transport::pki::bundle::CaStage;
+    use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
+    use paxos_ssh_interface::transport::pki::revoked_names::RevokedName;
     use rand::rngs::StdRng;
     use rand::seq::{IndexedRandom, SliceRandom};
     use rand::{RngExt, SeedableRng};

@@ -41,16 +41,16 @@
 pub(crate) mod archive;
 pub mod ca_stages;
 mod error;
-pub(super) mod files;
+pub mod files;
 pub(super) mod ignored;
-pub(crate) mod inherited;
+pub mod inherited;
 pub mod issued;
 pub mod issuer;
 mod lock;
 pub(crate) mod merge;
-pub(crate) mod narrowing;
+pub mod narrowing;
 pub mod newer;
-pub(super) mod nodes;
+pub mod nodes;
 mod openssh;
 pub(crate) mod own_lines;
 pub mod people;
@@ -58,16 +58,16 @@ pub(crate) mod repair;
 pub mod signers;
 pub(crate) mod supplied;
 
-use crate::files::environment;
-use crate::paxos::ballot::ClusterId;
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, Certificate, PublicKey};
-use crate::transport::pki::checks::check_signature;
-use crate::transport::pki::identity::{self, TrustError};
-use crate::transport::pki::trust_bundle::{Bundle, Revocation};
 use ca_stages::new_ca_file;
 use files::{exists, read_optional, read_public};
 use issuer::ca_file;
+use paxos_ssh_core::paxos::ballot::ClusterId;
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PublicKey};
+use paxos_ssh_interface::transport::pki::checks::check_signature;
+use paxos_ssh_interface::transport::pki::identity::{self, TrustError};
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use rustix::fs::{Access, access};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -151,7 +151,7 @@ pub struct ClusterKeys {
     /// The public half of the root key that currently signs trust bundles.
     root: PublicKey,
     /// Whether `bundle` is a merge that has not been signed yet. It must not be delivered.
-    pub(crate) needs_merge: bool,
+    pub needs_merge: bool,
 }
 
 impl ClusterKeys {
@@ -330,7 +330,7 @@ pub(super) fn time_with_left(certificate: &Certificate, left: Duration) -> Optio
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::transport::pki::certify::PersonGrant;
+    use paxos_ssh_interface::transport::pki::certify::PersonGrant;
 
     /// Opens or creates test keys in `folder`.
     pub(crate) fn issuer(folder: &Path) -> Issuer {

@@ -8,16 +8,16 @@ use super::files::read_certificate;
 use super::issued::{RevocationCause, Revoked};
 use super::people::{CERTIFICATE, IssuedPerson};
 use super::{ClusterKeys, Issuer, KeysError, has_left};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{Certificate, PersonGrant, PublicKey};
-use crate::transport::pki::identity::is_person_name;
-use crate::transport::pki::revoked_names::RevokedName;
-use crate::transport::pki::trust_bundle::{Bundle, Revocation};
-use crate::wire::error::Failure;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{Certificate, PersonGrant, PublicKey};
+use paxos_ssh_interface::transport::pki::identity::is_person_name;
+use paxos_ssh_interface::transport::pki::revoked_names::RevokedName;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
 /// The reason that is recorded for the revocation.
-pub(crate) const REASON: &str = "its permissions were narrowed";
+pub const REASON: &str = "its permissions were narrowed";
 
 impl ClusterKeys {
     /// Returns the newest certificate of `name` in this directory, if it has a readable one.
@@ -37,7 +37,7 @@ impl ClusterKeys {
     ///
     /// The last certificate counts even if it has expired, because another copy of the directory
     /// may have renewed it. So do the certificates `on_hosts`, which need not be genuine.
-    pub(crate) fn narrowed_by(
+    pub fn narrowed_by(
         &self,
         grant: &PersonGrant,
         on_hosts: &[Certificate],
@@ -60,7 +60,7 @@ impl ClusterKeys {
 
     /// Returns the newest revocation of `name`, if this directory has signed it to narrow the name
     /// and one of the bundles `on_hosts` lacks it.
-    pub(crate) fn undelivered_narrowing(
+    pub fn undelivered_narrowing(
         &self,
         name: &str,
         on_hosts: &[Bundle],
@@ -86,7 +86,7 @@ impl ClusterKeys {
     ///
     /// A compromised host can present an old certificate whose key has leaked. So a key that only
     /// the hosts know is refused if their records disagree or have expired.
-    pub(crate) fn key_to_keep(
+    pub fn key_to_keep(
         &self,
         name: &str,
         wider: &Certificate,
@@ -143,7 +143,7 @@ impl Issuer {
     /// Like [`Issuer::issue`], and also signs a trust bundle that revokes the name's earlier
     /// certificates. The caller must deliver that bundle. `request` identifies the command, as in
     /// [`RevocationCause`].
-    pub(crate) fn issue_narrower(
+    pub fn issue_narrower(
         &mut self,
         grant: &PersonGrant,
         lifetime: Duration,
@@ -167,11 +167,7 @@ impl Issuer {
     }
 
     /// Records that the command `request` delivers a revocation which an earlier command signed.
-    pub(crate) fn resume_narrowing(
-        &self,
-        line: Revocation,
-        request: &str,
-    ) -> Result<(), KeysError> {
+    pub fn resume_narrowing(&self, line: Revocation, request: &str) -> Result<(), KeysError> {
         let revoked =
             Revoked { revocations: vec![line], changed: false, epoch: self.keys.bundle.epoch };
         let cause = RevocationCause { reason: REASON, request: Some(request) };

@@ -11,10 +11,10 @@ use super::files::{read_optional, read_public};
 use super::merge::{Conflict, OwnHistory, merge};
 use super::{ClusterKeys, Issuer, KeysError};
 use crate::host::{HostState, names};
-use crate::transport::pki::bundle::{CaRole, fingerprint};
-use crate::transport::pki::certify::{Certificate, PublicKey};
-use crate::transport::pki::identity;
-use crate::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
+use paxos_ssh_interface::transport::pki::certify::{Certificate, PublicKey};
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 

@@ -11,17 +11,17 @@ use super::{
     ClusterKeys, DAY, KNOWN_HOSTS, KeyFile, KeysError, has_begun, is_valid_for, time_with_left,
 };
 use crate::host::HostState;
-use crate::paxos::ballot::NodeId;
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, Certificate, PublicKey, Validity};
-use crate::transport::pki::identity;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PublicKey, Validity};
+use paxos_ssh_interface::transport::pki::identity;
 use rand::RngExt;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 /// The file that holds the node's most recently certified public key.
-pub(crate) const NODE_KEY: &str = "node_key.pub";
+pub const NODE_KEY: &str = "node_key.pub";
 
 /// A node's certificates, and the CAs that sign them.
 const CERTIFICATES: [(CaRole, &str); 2] =
@@ -266,7 +266,7 @@ impl ClusterKeys {
         list(&self.directory.join("nodes"))
     }
 
-    pub(crate) fn node_path(&self, node: &str, file: &str) -> PathBuf {
+    pub fn node_path(&self, node: &str, file: &str) -> PathBuf {
         self.directory.join("nodes").join(node).join(file)
     }
 }

@@ -3,11 +3,11 @@
 use super::files::read_key;
 use super::nodes::NODE_KEY;
 use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, own_lines};
-use crate::transport::client::SILENT_AFTER;
-use crate::transport::client::config_text::{ANY_NODE, Subject, escape_tokens};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, PublicKey};
-use crate::transport::pki::identity;
+use paxos_ssh_interface::transport::client::SILENT_AFTER;
+use paxos_ssh_interface::transport::client::config_text::{ANY_NODE, Subject, escape_tokens};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
+use paxos_ssh_interface::transport::pki::identity;
 use std::path::{Path, PathBuf};
 
 /// How a node is reached, for the ssh_config.
@@ -119,14 +119,14 @@ impl ClusterKeys {
 
     /// Returns a note for the plan if a deployment would overwrite an edit to the operator's
     /// ssh_config.
-    pub(crate) fn note_on_edited_config(&self, targets: &[SshTarget]) -> Option<String> {
+    pub fn note_on_edited_config(&self, targets: &[SshTarget]) -> Option<String> {
         let files = self.config_files(OPERATOR);
         own_lines::note(&files.config, &self.ssh_config(targets, OPERATOR, &files).ok()?)
     }
 
     /// Like `ssh_config`, but without identity options, so that `ssh` offers the user's default
     /// keys, if they have one of the [`KEY_TYPES`].
-    pub(crate) fn ssh_config_for_own_key(
+    pub fn ssh_config_for_own_key(
         &self,
         targets: &[SshTarget],
         files: &ConfigFiles,

@@ -3,13 +3,13 @@
 use super::files::{exists, list, parse_public, read_certificate, read_optional, write_text};
 use super::issuer::{Issuer, ensure_private, new_serial};
 use super::{ClusterKeys, DAY, KeysError, OPERATOR, has_left, is_valid_for, time_with_left};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{
     self, BACKDATE, Certificate, IssueError, PersonGrant, PrivateKey, PublicKey, Validity,
 };
-use crate::transport::pki::identity::{self, ListedKey};
-use crate::transport::pki::rights::Rights;
-use crate::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::transport::pki::identity::{self, ListedKey};
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -104,7 +104,7 @@ impl ClusterKeys {
     }
 
     /// Returns the public half of the key that this directory has generated for a person.
-    pub(crate) fn generated_key(&self, name: &str) -> Option<PublicKey> {
+    pub fn generated_key(&self, name: &str) -> Option<PublicKey> {
         let key = certify::load_key_file(&self.person_path(name, "")).ok()?;
         Some(key.public_key().clone())
     }
@@ -148,7 +148,7 @@ impl ClusterKeys {
     /// directory generated is revoked. A revocation of the person's name counts too, because it may
     /// come from another copy of the keys directory, which did not know this key. That rule does
     /// not apply to a key in `plain_keys`, which logs in without a certificate.
-    pub(crate) fn must_replace_key(&self, name: &str, plain_keys: &[ListedKey]) -> bool {
+    pub fn must_replace_key(&self, name: &str, plain_keys: &[ListedKey]) -> bool {
         let Some(key) = self.generated_key(name) else { return false };
         let certificate = read_certificate(&self.person_path(name, CERTIFICATE)).ok().flatten();
         let is_name_revoked = certificate.is_some_and(|it| {
@@ -344,7 +344,7 @@ impl Issuer {
 }
 
 /// Tells the operator that [`ClusterKeys::must_replace_key`] applies to `name`.
-pub(crate) fn new_key_note(name: &str) -> String {
+pub fn new_key_note(name: &str) -> String {
     format!("{name} gets a new private key, because the previous one is revoked")
 }
 

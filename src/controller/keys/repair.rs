@@ -7,11 +7,11 @@ use super::ca_stages::restage;
 use super::issuer::ca_file;
 use super::merge::merge;
 use super::{Issuer, KeysError};
-use crate::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
-use crate::transport::pki::certify::PublicKey;
-use crate::transport::pki::identity::TrustError;
-use crate::transport::pki::revoked_names::RevokedName;
-use crate::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::identity::TrustError;
+use paxos_ssh_interface::transport::pki::revoked_names::RevokedName;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// The changes that a repair makes to the trust bundle.

@@ -8,10 +8,10 @@ use super::ca_stages::new_ca_file;
 use super::files::{list, read_key};
 use super::issuer::ca_file;
 use super::people::CERTIFICATE;
-use crate::files::bounded;
 use crate::host::unless_missing;
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, PrivateKey};
+use paxos_ssh_interface::files::bounded;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, PrivateKey};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 

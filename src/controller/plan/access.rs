@@ -8,15 +8,15 @@ use crate::desired::logins::Grantee;
 use crate::facts::access::{AccessLists, AccountIds};
 use crate::facts::found::{Facts, NodeFacts};
 use crate::host::found::FileState;
-use crate::transport::pki::certify::{PublicKey, print, public_line};
-use crate::transport::pki::identity::ListedKey;
-use crate::transport::pki::logins::{CaPrincipal, NONE};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::certify::{PublicKey, print, public_line};
+use paxos_ssh_interface::transport::pki::identity::ListedKey;
+use paxos_ssh_interface::transport::pki::logins::{CaPrincipal, NONE};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The access lists to install on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Access {
+pub struct Access {
     pub lists: AccessLists,
     /// Whether `lists` still contains account names that have to be resolved to UIDs and GIDs. The
     /// `paxos` binary on the host performs this lookup, so the binary must be installed first.
@@ -30,7 +30,7 @@ pub(crate) struct Access {
 /// `after` are the old and new permissions. For a changed setting, `who` is the setting's name, and
 /// `before` and `after` are the old and new values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Change {
+pub struct Change {
     pub who: String,
     pub before: Option<String>,
     pub after: Option<String>,

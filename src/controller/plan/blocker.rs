@@ -9,7 +9,7 @@ use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::placement::homes::Elsewhere;
 use crate::facts::trust::IF_KEYS_ARE_LOST;
 use crate::host::found::PortHolder;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fmt;
 
 /// The hint for a formed cluster whose files are lost.
@@ -110,7 +110,7 @@ impl Blocker {
     }
 
     /// Returns the error code with which the command fails.
-    pub(crate) fn failure_code(&self) -> Code {
+    pub fn failure_code(&self) -> Code {
         match self {
             Blocker::OutOfReach { .. } => Code::Internal,
             Blocker::Refused(failure) | Blocker::Skipped(_, failure) => failure.code,
@@ -118,7 +118,7 @@ impl Blocker {
         }
     }
 
-    pub(crate) fn to_failure(&self) -> Failure {
+    pub fn to_failure(&self) -> Failure {
         Failure::new(self.failure_code(), self.to_string(), self.hint())
     }
 

@@ -1,12 +1,12 @@
 //! Refuses inventories with which the cluster would run, but lose data later.
 
 use super::blocker::Blocker;
-use crate::config::{Environment, Loaded};
 use crate::desired::{NodeSpec, Topology};
 use crate::facts::found::{Facts, NodeFacts};
 use crate::host::found::FileState;
-use crate::wire::error::{Code, Failure};
 use humantime::format_duration;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_server::config::{Environment, Loaded};
 
 type Node<'a> = (&'a NodeSpec, &'a NodeFacts);
 

@@ -2,7 +2,7 @@
 //! the nodes may write, and it can only be raised.
 
 use crate::facts::found::Facts;
-use crate::wire::build::Build;
+use paxos_ssh_interface::wire::build::Build;
 
 /// Returns the version to which this deployment should raise the cluster, if any.
 ///

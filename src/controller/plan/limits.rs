@@ -6,15 +6,15 @@
 //! - A rate limit is for an unknown tenant (user). But the tenant may get a certificate later, or
 //!   may have one from another operator.
 
-use crate::config::tenant_name::{company_user, resolve_escaped, resolve_literal};
 use crate::desired::sidecars::{SidecarSpec, key_name};
 use crate::desired::{Desired, tuning};
 use crate::facts::found::Facts;
 use crate::keys::OPERATOR;
-use crate::transport::pki::logins::account_user;
-use crate::wire::client_request::{LOCAL, Tenant, person_name};
-use crate::wire::show::escape::one_line;
-use crate::wire::words::grammar::nearest;
+use paxos_ssh_interface::command::show::escape::one_line;
+use paxos_ssh_interface::command::words::grammar::nearest;
+use paxos_ssh_interface::transport::pki::logins::account_user;
+use paxos_ssh_interface::wire::client_request::{LOCAL, Tenant, person_name};
+use paxos_ssh_server::config::tenant_name::{company_user, resolve_escaped, resolve_literal};
 use std::collections::BTreeSet;
 
 pub(super) fn warnings(desired: &Desired, facts: &Facts) -> Vec<String> {

@@ -11,13 +11,13 @@ use crate::desired::{NodeSpec, Topology};
 use crate::facts::found::{Facts, MemberOptions, NodeFacts};
 use crate::facts::observe::faults::rolling_order;
 use crate::facts::observe::membership::{MemberRoles, Membership};
-use crate::paxos::members::change::RoleSet;
-use crate::paxos::quorum::QuorumSystem;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::members::change::RoleSet;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 /// Validates the `--remove` and `--replace` options.
-pub(crate) fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Failure> {
+pub fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Failure> {
     let MemberOptions { remove, replace, is_resumed, .. } = &facts.options;
     let bad = |message: String, hint: &str| Err(Failure::new(Code::BadSettings, message, hint));
     let members = facts.members();
@@ -390,7 +390,7 @@ mod tests {
         // created its log from that file. The plan must not change. In particular, the genesis file
         // must not make n4 look like one of the cluster's initial members.
         at(&mut facts, "n4").genesis_waiting = true;
-        facts.version = Some(crate::wire::build::CLUSTER_VERSIONS.1);
+        facts.version = Some(paxos_ssh_interface::wire::build::CLUSTER_VERSIONS.1);
         assert_eq!(steps(&some_nodes(4, ""), &facts), found);
         *at(&mut facts, "n4") = running(14);
         assert_eq!(steps(&some_nodes(4, ""), &facts), joins("n4")[2..]);

@@ -12,19 +12,19 @@
 //! * `settings` lists the settings that the steps change.
 //! * `limits` warns about quotas and rate limits that will probably never apply to any key or user.
 
-pub(crate) mod access;
+pub mod access;
 pub(crate) mod blocker;
 mod data_loss;
 pub(crate) mod first_raise;
 mod limits;
-pub(crate) mod member_plan;
-pub(crate) mod planner;
-pub(crate) mod rehearsal;
-pub(crate) mod scale;
+pub mod member_plan;
+pub mod planner;
+pub mod rehearsal;
+pub mod scale;
 mod settings;
 pub(crate) mod sidecars;
-pub(crate) mod step;
+pub mod step;
 
 pub use crate::facts::found::MemberOptions;
 pub use crate::host::found::{FileState, OtherNode, PortHolder};
-pub(crate) use blocker::Blocker;
+pub use blocker::Blocker;

@@ -15,12 +15,12 @@ use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::observe::faults::rolling_order;
 use crate::facts::state::GenesisDelivery;
 use crate::host::found::FileState;
-use crate::wire::build::SNAPSHOTS_VERSION;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::build::SNAPSHOTS_VERSION;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 
 /// Plans a whole deployment, including permissions and sidecars.
-pub(crate) fn plan(desired: &Desired, facts: &Facts) -> Plan {
+pub fn plan(desired: &Desired, facts: &Facts) -> Plan {
     let mut faults = Vec::new();
     let mut access = BTreeMap::new();
     let lists = access::of_cluster(desired, facts, &mut faults);
@@ -56,7 +56,7 @@ fn add_catch_up(facts: &Facts, plan: &mut Plan) {
 }
 
 /// Like `plan`, but leaves permissions and sidecars unchanged.
-pub(crate) fn plan_nodes(topology: &Topology, facts: &Facts) -> Plan {
+pub fn plan_nodes(topology: &Topology, facts: &Facts) -> Plan {
     with_access(topology, facts, &BTreeMap::new())
 }
 
@@ -233,9 +233,9 @@ pub(crate) mod tests {
     use crate::facts::placement::homes::{Elsewhere, Location};
     use crate::facts::state::ClusterState;
     use crate::host::found::PortHolder;
-    use crate::paxos::ballot::ClusterId;
     use crate::plan::blocker::Attribute;
-    use crate::wire::build::Build;
+    use paxos_ssh_core::paxos::ballot::ClusterId;
+    use paxos_ssh_interface::wire::build::Build;
 
     pub(crate) fn three_nodes() -> Topology {
         some_nodes(3, "")

@@ -10,14 +10,14 @@ use crate::desired::{NodeSpec, Topology};
 use crate::facts::found::Facts;
 use crate::facts::members::hint_to_list;
 use crate::facts::observe::membership::{MemberRoles, Membership};
-use crate::paxos::members::change::{ChangeError, MemberChange, RoleSet};
-use crate::paxos::members::margin::{Availability, Estimate, Impairment};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::members::change::{ChangeError, MemberChange, RoleSet};
+use paxos_ssh_core::paxos::members::margin::{Availability, Estimate, Impairment};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 /// Blocks the plan if any step would be refused. Adds a note if clients will need a new ssh_config.
 /// With `force`, `Restart` steps are not checked, and the inventory may lack members.
-pub(crate) fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &mut Plan) {
+pub fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &mut Plan) {
     let may_be_refused =
         |step: &Step| step.action == Action::Restart || step.action.changes_members();
     let Some(members) = facts.members().filter(|_| plan.steps.iter().any(may_be_refused)) else {

@@ -12,16 +12,12 @@ use crate::desired::{NodeSpec, Topology};
 use crate::facts::found::Facts;
 use crate::facts::observe::membership::Membership;
 use crate::facts::state::ClusterState;
-use crate::paxos::quorum::QuorumSystem;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::borrow::Cow;
 
 /// Checks that the cluster can be scaled to this number of voters.
-pub(crate) fn check_voters(
-    topology: &Topology,
-    facts: &Facts,
-    voters: usize,
-) -> Result<(), Failure> {
+pub fn check_voters(topology: &Topology, facts: &Facts, voters: usize) -> Result<(), Failure> {
     let bad = |message: String, hint: &str| Err(Failure::new(Code::BadSettings, message, hint));
     let nodes = topology.nodes.len();
     if facts.state.is_none() {
@@ -42,7 +38,7 @@ pub(crate) fn check_voters(
 
 /// Sets the voter limit in `state`. If `voters` is at least the number of nodes, the limit is
 /// cleared, so that nodes added later also vote.
-pub(crate) fn set_voters(state: &mut ClusterState, topology: &Topology, voters: usize) {
+pub fn set_voters(state: &mut ClusterState, topology: &Topology, voters: usize) {
     state.voters = if voters < topology.nodes.len() { u16::try_from(voters).ok() } else { None };
 }
 

@@ -4,8 +4,8 @@
 use super::access::{Change, changes};
 use super::step::{Action, SidecarAction, Step};
 use crate::facts::found::Facts;
-use crate::files::yaml::{self, Value};
 use crate::host::sidecar::call::{Setup, SidecarState};
+use paxos_ssh_interface::files::yaml::{self, Value};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

@@ -13,9 +13,9 @@ use crate::facts::sidecar_ports::PortSettings;
 use crate::host::sidecar::call::SidecarState;
 use crate::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::host::sidecar::paths::TOKEN;
-use crate::transport::pki::rights::Rights;
-use crate::wire::build::SERVING_VERSION;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::wire::build::SERVING_VERSION;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 

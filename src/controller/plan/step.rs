@@ -8,16 +8,16 @@ use crate::facts::sidecars::Sidecar;
 use crate::host::found::FileState;
 use crate::host::sidecar::call::Setup;
 use crate::keys::inherited::Inheritance;
-use crate::paxos::members::change::RoleSet;
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::rights::Rights;
+use paxos_ssh_core::paxos::members::change::RoleSet;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::rights::Rights;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 
 /// The steps of a deployment, and any problems that block it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// The steps, in execution order.
     pub steps: Vec<Step>,
     /// Problems that exclude a node or stop the whole deployment.
@@ -31,7 +31,7 @@ pub(crate) struct Plan {
 
 /// Work that earlier runs began and did not complete.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Unfinished {
+pub struct Unfinished {
     /// Messages about interrupted work that this deployment will not finish. Each tells the
     /// operator how to continue that work.
     pub notes: Vec<String>,
@@ -95,7 +95,7 @@ impl Plan {
 
 /// What a step of a deployment does.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Action {
+pub enum Action {
     /// Makes the root key, the CAs and the bundle.
     CreateKeys,
     /// Uploads the `paxos` binary. On a remote host, `paxos-ctl` runs this binary to execute all
@@ -156,7 +156,7 @@ pub(crate) enum Action {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum SidecarAction {
+pub enum SidecarAction {
     /// Uploads this binary.
     SendProgram(PathBuf),
     /// Issues a certificate with these permissions for the sidecar's key.
@@ -200,7 +200,7 @@ impl Action {
 
 /// The action of a step in a CA rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum CaAction {
+pub enum CaAction {
     /// Makes the new CA, which signs nothing yet.
     Create(CaRole),
     /// Renews each certificate that expires soon, or that was signed by a CA other than the current
@@ -225,7 +225,7 @@ pub(crate) enum CaAction {
 
 /// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Step<A = Action> {
+pub struct Step<A = Action> {
     /// The action.
     pub action: A,
     /// The target nodes. Empty for a cluster-wide step.
@@ -246,13 +246,13 @@ impl<A> Step<A> {
 }
 
 impl Step {
-    pub(crate) fn of_sidecar(&self) -> Option<(&Sidecar, &SidecarAction)> {
+    pub fn of_sidecar(&self) -> Option<(&Sidecar, &SidecarAction)> {
         let Action::Sidecar(sidecar, action, _) = &self.action else { return None };
         Some((sidecar, action))
     }
 
     /// Returns the permission changes that the step makes.
-    pub(crate) fn changes(&self) -> &[Change] {
+    pub fn changes(&self) -> &[Change] {
         match &self.action {
             Action::SetAccess(access) => &access.changes,
             Action::Sidecar(.., changes) => changes,

@@ -4,15 +4,15 @@
 //! saves a single node's possibly stale data.
 
 use crate::apply::rotation::commands::KeyManager;
-use crate::client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT};
 use crate::host::node_command::run_on_node;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::StatusReport;
-use crate::wire::words::line::ParsedCommand;
-use crate::wire::words::request::{Consistency, SnapshotCommand, Verb};
+use paxos_ssh_client::endpoint::{AskError, ChannelEvent, NodeEndpoint};
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::command::words::line::ParsedCommand;
+use paxos_ssh_interface::command::words::request::{Consistency, SnapshotCommand, Verb};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::path::Path;
@@ -30,7 +30,7 @@ const STDERR_BYTES_MAX: usize = 64 << 10;
 
 /// Writes a snapshot to the open `file` and returns the source node. The path is used only in error
 /// messages. The snapshot is synced to disk but not validated.
-pub(crate) fn save_to<'a>(
+pub fn save_to<'a>(
     cluster: &'a Cluster,
     consistency: Consistency,
     file: (&mut File, &Path),
@@ -48,7 +48,7 @@ pub(crate) fn save_to<'a>(
 }
 
 /// Tries the nodes in order until one sends a complete snapshot, and returns that node's index.
-pub(crate) async fn copy_from_any(
+pub async fn copy_from_any(
     nodes: &[NodeEndpoint],
     consistency: Consistency,
     (file, path): (&mut File, &Path),
@@ -74,14 +74,14 @@ pub(crate) async fn copy_from_any(
 /// Notifies the nodes of a successful backup, so that they update their last-backup metric. It is
 /// harmless if one node misses the notification, because the alert for overdue backups uses the
 /// newest timestamp that any node reports.
-pub(crate) async fn confirm(nodes: &[NodeEndpoint]) {
+pub async fn confirm(nodes: &[NodeEndpoint]) {
     let nodes = nodes.iter().filter(|node| !node.forces_command());
     let requests = nodes.map(|node| run_on_node(node, "paxos snapshot confirm", CONFIRM_TIMEOUT));
     futures::future::join_all(requests).await;
 }
 
 /// Calls [`confirm`] for all nodes that store data.
-pub(crate) fn confirm_at(cluster: &Cluster) {
+pub fn confirm_at(cluster: &Cluster) {
     let Ok(client) = cluster.node_client() else { return };
     let learners = cluster.topology.nodes.iter().filter(|node| node.learner);
     let endpoints = learners.map(|node| client.endpoint(&Contact::of(node)));

@@ -6,20 +6,20 @@
 //! which the cluster is deployed.
 
 use crate::node::state::caller::Caller;
-use crate::store::leases::holders::Visibility;
-use crate::store::leases::scope::{LoginName, Scope};
-use crate::store::range::KeyRange;
-use crate::store::request::{Part, Request};
-use crate::store::tenant::{LOCAL, Tenant, person_name};
-use crate::transport::pki::delegation::Delegation;
-use crate::transport::pki::identity::{Principal, is_person_name};
-use crate::transport::pki::logins::AccountAccess;
-use crate::transport::pki::rights::Rights;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::escape::printable;
-use crate::wire::show::history::user_text;
-use crate::wire::words::recipe::Recipe;
-use crate::wire::words::verb::{SnapshotCommand, Verb};
+use paxos_ssh_core::store::leases::holders::Visibility;
+use paxos_ssh_core::store::leases::scope::{LoginName, Scope};
+use paxos_ssh_core::store::range::KeyRange;
+use paxos_ssh_core::store::request::{Part, Request};
+use paxos_ssh_core::store::tenant::{LOCAL, Tenant, person_name};
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::command::show::history::user_text;
+use paxos_ssh_interface::command::words::recipe::Recipe;
+use paxos_ssh_interface::command::words::verb::{SnapshotCommand, Verb};
+use paxos_ssh_interface::transport::pki::delegation::Delegation;
+use paxos_ssh_interface::transport::pki::identity::{Principal, is_person_name};
+use paxos_ssh_interface::transport::pki::logins::AccountAccess;
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::Arc;
 
 /// A client's identity and permissions. Dropping the last clone marks the client as disconnected.

@@ -10,12 +10,12 @@ use super::list;
 use super::node::Backend;
 use super::refusals::{RequestSummary, refused};
 use crate::node::state::events::RequestError;
-use crate::store::outcome::Outcome;
-use crate::store::request::{Effect, Response};
-use crate::wire::client_request::ClientRequest;
-use crate::wire::error::Failure;
-use crate::wire::show::answer::not_found;
-use crate::wire::words::data;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::{Effect, Response};
+use paxos_ssh_interface::command::show::answer::not_found;
+use paxos_ssh_interface::command::words::data;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::Instant;
 use tokio::sync::oneshot;
 

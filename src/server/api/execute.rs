@@ -7,38 +7,38 @@ use super::node::Backend;
 use super::protocol::{EventFormatter, EventReader};
 use super::recipes::RecipeClient;
 use super::{data, health, list, settings, snapshot, status};
+use crate::network::keyring::SignedBundle;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recorded;
 use crate::node::state::events::RequestError;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::members::change::MemberChange;
-use crate::recipes::command::take;
-use crate::recipes::queue::Queue;
-use crate::recipes::remainder;
-use crate::store::command::VALUE_BYTES_MAX;
-use crate::store::leases::holders::Visibility;
-use crate::store::operation::Operation;
-use crate::store::outcome::Outcome;
-use crate::store::range::Item;
-use crate::store::request::{Record, Request, Response};
-use crate::telemetry::log::info;
 use crate::telemetry::metrics;
 use crate::tenants::activity::connected;
 use crate::tenants::buffers::ConnectionBudget;
-use crate::transport::pki::keyring::SignedBundle;
-use crate::wire::build::Build;
-use crate::wire::client_request::ClientRequest;
-use crate::wire::error::{Code, Failure, REPORT_DEFECT};
-use crate::wire::show::access::SIDECAR_PREFIX;
-use crate::wire::show::answer::CommandResult;
-use crate::wire::show::escape::printable;
-use crate::wire::show::report::StatusReport;
-use crate::wire::words::data_command::DataCommand;
-use crate::wire::words::help;
-use crate::wire::words::logs::LogQuery;
-use crate::wire::words::recipe::Recipe;
-use crate::wire::words::request::{Format, MetricsFormat, SnapshotCommand, Verb};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::members::change::MemberChange;
+use paxos_ssh_core::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_core::store::leases::holders::Visibility;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::range::Item;
+use paxos_ssh_core::store::request::{Record, Request, Response};
+use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
+use paxos_ssh_interface::command::show::answer::CommandResult;
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::command::words::data_command::DataCommand;
+use paxos_ssh_interface::command::words::help;
+use paxos_ssh_interface::command::words::logs::LogQuery;
+use paxos_ssh_interface::command::words::recipe::Recipe;
+use paxos_ssh_interface::command::words::request::{Format, MetricsFormat, SnapshotCommand, Verb};
+use paxos_ssh_interface::log::info;
+use paxos_ssh_interface::recipes::command::take;
+use paxos_ssh_interface::recipes::queue::Queue;
+use paxos_ssh_interface::recipes::remainder;
+use paxos_ssh_interface::wire::build::Build;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -450,7 +450,9 @@ pub(super) fn version() -> CommandResult {
 }
 
 /// Returns the output of `paxos help`.
-fn help_response(about: Option<&'static crate::wire::words::grammar::VerbSpec>) -> CommandResult {
+fn help_response(
+    about: Option<&'static paxos_ssh_interface::command::words::grammar::VerbSpec>,
+) -> CommandResult {
     CommandResult::Text { name: "help", text: about.map_or_else(help::overview, help::about) }
 }
 

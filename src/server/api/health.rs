@@ -19,9 +19,9 @@ use crate::node::health::readiness::Unready;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::{NODE_LOOP, RUNTIME_LOOP, RoleName};
 use crate::node::runtime::handle::NodeHandle;
-use crate::paxos::message::DiskHealth;
-use crate::wire::show::probe::{Check, Probe, ProbeReport};
 use arc_swap::ArcSwap;
+use paxos_ssh_core::paxos::message::DiskHealth;
+use paxos_ssh_interface::command::show::probe::{Check, Probe, ProbeReport};
 use std::sync::Arc;
 
 /// The lag, in log slots, above which a node is not ready.
@@ -170,8 +170,8 @@ fn leader(status: &NodeStatus) -> Check {
 mod tests {
     use super::*;
     use crate::node::observe::status::{Health as Word, MemberStatus, TransferStatus};
-    use crate::paxos::ballot::{NodeId, Slot};
     use crate::telemetry::watchdog::{Stall, Work};
+    use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
     use std::time::Duration;
 
     /// Returns the status of a healthy follower.

@@ -8,12 +8,12 @@
 use super::health::Health;
 use super::http::preferences::{parse_bool, prefers};
 use super::http::{self, Answer, Limits, Method, Request, Response, Service, StatusCode, header};
-use crate::files::descriptors;
 use crate::node::observe::status::HttpStatus;
-use crate::telemetry::log::{info, warn};
 use crate::telemetry::metrics::{Metrics, to_prometheus};
-use crate::wire::show::probe::{Probe, ProbeReport};
 use arc_swap::ArcSwapOption;
+use paxos_ssh_interface::command::show::probe::{Probe, ProbeReport};
+use paxos_ssh_interface::files::descriptors;
+use paxos_ssh_interface::log::{info, warn};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

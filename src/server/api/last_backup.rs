@@ -5,11 +5,11 @@
 //! disk may have been full.
 
 use super::access::Access;
-use crate::telemetry::log::info;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::CommandResult;
-use crate::wire::show::fields::Fields;
-use crate::wire::show::last_backup::LastBackupReport;
+use paxos_ssh_interface::command::show::answer::CommandResult;
+use paxos_ssh_interface::command::show::fields::Fields;
+use paxos_ssh_interface::command::show::last_backup::LastBackupReport;
+use paxos_ssh_interface::log::info;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -9,20 +9,22 @@ use super::executor::{Attempt, Executor, failure};
 use super::load::size::{INLINE_RESPONSE_BYTES_MAX, ITEM_BYTES};
 use super::node::{Backend, Reads};
 use super::send;
+use crate::formats::peer::store_call::{Found, LISTED_MAX};
+use crate::network::server::session::{Gone, Output};
 use crate::node::runtime::handle::{OldView, VIEW_REVOKED};
-use crate::recipes::KvClient;
-use crate::recipes::key_leases::{self, KeyLeases};
-use crate::store::range::Detail;
-use crate::store::request::{At, Consistency, Request, Response, Scan};
 use crate::tenants::buffers::{ConnectionBudget, Reservation};
-use crate::transport::server::session::{Gone, Output};
-use crate::wire::error::{Code, Failure};
-use crate::wire::peer::store_call::{Found, LISTED_MAX};
-use crate::wire::rpc::mismatch;
-use crate::wire::show::answer::{Page, Record, write_record_with_lease, write_row};
-use crate::wire::show::escape::printable;
-use crate::wire::words::request::{Format, LIST_ANSWER_BYTES_MAX};
 use bytes::Bytes;
+use paxos_ssh_core::store::range::Detail;
+use paxos_ssh_core::store::request::{At, Consistency, Request, Response, Scan};
+use paxos_ssh_interface::command::show::answer::{
+    Page, Record, write_record_with_lease, write_row,
+};
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::command::words::request::{Format, LIST_ANSWER_BYTES_MAX};
+use paxos_ssh_interface::recipes::KvClient;
+use paxos_ssh_interface::recipes::key_leases::{self, KeyLeases};
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::rpc::mismatch;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -51,13 +51,13 @@ mod top;
 mod trace;
 mod usage;
 
+use crate::network::server::session::{Gone, Output};
 use crate::telemetry::metrics::{ApiMetrics, Metrics, VerbMetrics};
-use crate::transport::server::session::{Gone, Output};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::render_failure;
-use crate::wire::words::grammar::VERBS;
-use crate::wire::words::verb::Format;
 use bytes::Bytes;
+use paxos_ssh_interface::command::show::answer::render_failure;
+use paxos_ssh_interface::command::words::grammar::VERBS;
+use paxos_ssh_interface::command::words::verb::Format;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// A client that reads no output for this long is disconnected. Otherwise it would occupy a session

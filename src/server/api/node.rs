@@ -4,6 +4,8 @@
 //! simulate a node that is slow, has no quorum, or is full.
 
 use crate::config::live::LiveSettings;
+use crate::formats::peer::store_call::{Found, Query};
+use crate::network::keyring::SignedBundle;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recalled;
 use crate::node::observe::trace::Traced;
@@ -11,20 +13,18 @@ use crate::node::runtime::handle::{NodeHandle, ReadView, SnapshotStream, Stored,
 use crate::node::state::applied::StoreView;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{CallResult, RequestError};
-use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
-use crate::paxos::members::change::MemberChange;
-use crate::store::operation::Operation;
-use crate::store::outcome::Outcome;
-use crate::transport::pki::keyring::SignedBundle;
-use crate::wire::client_request::ClientRequest;
-use crate::wire::client_request::LeaseId;
-use crate::wire::error::Failure;
-use crate::wire::peer::store_call::{Found, Query};
-use crate::wire::show::access::AccessReport;
-use crate::wire::show::answer::MembersChanged;
-use crate::wire::show::answer::Record;
-use crate::wire::words::request::Consistency;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
+use paxos_ssh_core::paxos::members::change::MemberChange;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_interface::command::show::access::AccessReport;
+use paxos_ssh_interface::command::show::answer::MembersChanged;
+use paxos_ssh_interface::command::show::answer::Record;
+use paxos_ssh_interface::command::words::request::Consistency;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::client_request::LeaseId;
+use paxos_ssh_interface::wire::error::Failure;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Instant;

@@ -1,14 +1,14 @@
 //! Builds the error messages and hints for requests that the store rejects.
 
-use crate::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
-use crate::store::outcome::Outcome;
-use crate::store::outcome::{Budget, Refusal};
-use crate::store::range::LeaseId;
-use crate::store::request::{Kind, Part, Request};
-use crate::wire::error::{Code, Failure, REPORT_DEFECT};
-use crate::wire::show::answer::not_found;
-use crate::wire::show::escape::printable;
 use bytes::Bytes;
+use paxos_ssh_core::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::outcome::{Budget, Refusal};
+use paxos_ssh_core::store::range::LeaseId;
+use paxos_ssh_core::store::request::{Kind, Part, Request};
+use paxos_ssh_interface::command::show::answer::not_found;
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 
 /// The details of a request that are needed to build an error message. They are copied before the
 /// request is submitted, because the node takes ownership of the request.
@@ -107,7 +107,6 @@ impl RequestSummary {
             ),
             // The node reports `TooLate` as an error, and never as an outcome.
             Refusal::TooLate => unknown_result(),
-            _ => unknown_result(),
         }
     }
 }
@@ -133,7 +132,6 @@ fn over_budget(budget: Budget) -> Failure {
             format!("rewrites more than {KEPT_BYTES_MAX} bytes of existing values"),
             "split it into several transactions",
         ),
-        _ => return unknown_result(),
     };
     Failure::new(Code::TooLarge, format!("the transaction {what}; nothing was written"), hint)
 }
@@ -196,7 +194,6 @@ pub(super) fn refused(outcome: Outcome, summary: &RequestSummary) -> Failure {
             format!("unexpected outcome of the write: {outcome:?}"),
             format!("retry with the same --request-id, and {REPORT_DEFECT}"),
         ),
-        _ => unknown_result(),
     }
 }
 

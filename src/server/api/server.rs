@@ -5,10 +5,10 @@ use super::access::Access;
 use super::executor::Executor;
 use super::node::Backend;
 use super::{exec, top};
+use crate::network::peers::samples::SampleLinks;
+use crate::network::server::Sessions;
+use crate::network::server::session::ExecSession;
 use crate::telemetry::metrics::Metrics;
-use crate::transport::peers::samples::SampleLinks;
-use crate::transport::server::Sessions;
-use crate::transport::server::session::ExecSession;
 use std::path::PathBuf;
 use std::sync::Arc;
 

@@ -3,11 +3,11 @@
 use super::access::Access;
 use crate::config::live::{Change, LiveSettings};
 use crate::config::{SettingsError, report};
-use crate::store::leases::holders::Visibility;
-use crate::telemetry::log::info;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::CommandResult;
-use crate::wire::words::verb::ConfigVerb;
+use paxos_ssh_core::store::leases::holders::Visibility;
+use paxos_ssh_interface::command::show::answer::CommandResult;
+use paxos_ssh_interface::command::words::verb::ConfigVerb;
+use paxos_ssh_interface::log::info;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Mutex;

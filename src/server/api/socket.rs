@@ -1,9 +1,9 @@
 //! A listening Unix socket with access control.
 
 use super::http::Listener;
-use crate::advice::Advise;
-use crate::telemetry::log::warn;
-use crate::wire::local::SocketPath;
+use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::log::warn;
+use paxos_ssh_interface::wire::local::SocketPath;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt;

@@ -1,6 +1,7 @@
 //! Converts the node's internal status into the reports that `paxos status` and related commands
 //! show.
 
+use crate::network::keyring::{CertificateLife, Standing};
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::{
     AutopilotStatus, Gossiped, Health, MemberStatus, NodeState, PeerState, RoleName,
@@ -8,14 +9,13 @@ use crate::node::observe::status::{
 };
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
 use crate::telemetry::watchdog::Stall;
-use crate::transport::pki::keyring::{CertificateLife, Standing};
-use crate::wire::build::Build;
-use crate::wire::show::coordination::CoordinationReport;
-use crate::wire::show::report::{
+use paxos_ssh_interface::command::show::coordination::CoordinationReport;
+use paxos_ssh_interface::command::show::report::{
     AutopilotReport, BallotReport, BundleReport, CertificateReport, CertificatesReport,
     GossipReport, HealthReport, HttpReport, JsonId, MemberReport, QuorumReport, SnapshotReport,
     SnapshotTransferReport, StallReport, StatusReport, StoreReport, UnreachableMember,
 };
+use paxos_ssh_interface::wire::build::Build;
 use std::time::Duration;
 
 /// Builds the part of the report that `paxos status` and `paxos top` share.

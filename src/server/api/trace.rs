@@ -10,12 +10,12 @@ use crate::node::observe::recorder::EVENTS_MAX;
 use crate::node::observe::status::RoleName;
 use crate::node::state::events::RequestError;
 use crate::node::state::revision_slots::TRACEABLE_WRITES_MAX;
-use crate::store::request::Consistency;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::{CommandResult, not_found};
-use crate::wire::show::escape::printable;
-use crate::wire::show::trace::TraceReport;
 use bytes::Bytes;
+use paxos_ssh_core::store::request::Consistency;
+use paxos_ssh_interface::command::show::answer::{CommandResult, not_found};
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::command::show::trace::TraceReport;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Instant;
 
 /// The action that the error message names if the client lacks the admin permission.

@@ -8,12 +8,12 @@
 use super::access::Access;
 use super::executor::Executor;
 use super::node::Backend;
-use crate::store::request::{Request, Response};
-use crate::store::usage::{QuotaUsage, Usage};
-use crate::wire::error::Failure;
-use crate::wire::show::answer::CommandResult;
 use bytes::Bytes;
 use futures::future::join_all;
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_core::store::usage::{QuotaUsage, Usage};
+use paxos_ssh_interface::command::show::answer::CommandResult;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::Instant;
 
 /// The maximum number of quotas that one command queries concurrently.

@@ -29,7 +29,7 @@ impl AutopilotMode {
 
     /// Parses a mode's name.
     pub(super) fn read(text: &str) -> Option<AutopilotMode> {
-        match crate::files::yaml::parse_bool(text) {
+        match paxos_ssh_interface::files::yaml::parse_bool(text) {
             Some(false) => Some(AutopilotMode::Off),
             Some(true) => Some(AutopilotMode::On),
             None => {

@@ -3,9 +3,9 @@
 
 use super::definitions::{DEFINITIONS, Definition, VARIABLE_PREFIX, named};
 use super::memory;
-use crate::files::environment;
-use crate::files::yaml::{self, Entry, Form, Node, Scalar, Value};
-use crate::wire::words::grammar::nearest;
+use paxos_ssh_interface::command::words::grammar::nearest;
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::files::yaml::{self, Entry, Form, Node, Scalar, Value};
 use std::collections::BTreeMap;
 use std::path::Path;
 

@@ -3,10 +3,10 @@
 use super::autopilot::AutopilotMode;
 use super::tenants;
 use super::{PeerHint, Settings};
-use crate::files::quantity;
-use crate::files::yaml::{self, Node, Value};
 use crate::logging;
-use crate::wire::words::grammar::nearest;
+use paxos_ssh_interface::command::words::grammar::nearest;
+use paxos_ssh_interface::files::quantity;
+use paxos_ssh_interface::files::yaml::{self, Node, Value};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -147,7 +147,9 @@ impl Kind {
             // of `NODE=ZONE`. Replace them with spaces.
             Kind::Zone(field) => *field(settings) = text.replace(',', " ").trim().to_owned(),
             Kind::Id(field) => *field(settings) = id(text).ok_or(None)?,
-            Kind::Path(field) => *field(settings) = crate::files::home_path::resolved(text),
+            Kind::Path(field) => {
+                *field(settings) = paxos_ssh_interface::files::home_path::resolved(text)
+            }
             Kind::Time(field, bounds) => {
                 let time = time(text)?;
                 *field(settings) = check_bounds(time, bounds, time_text)?;

@@ -11,9 +11,9 @@
 
 use super::definitions::{DEFINITIONS, Definition};
 use super::{Environment, Loaded, Settings, SettingsError, Source, read_file};
-use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::metrics::ConfigMetrics;
 use arc_swap::ArcSwap;
+use paxos_ssh_interface::log::{error, info, warn};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

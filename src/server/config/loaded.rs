@@ -5,8 +5,8 @@ use super::definitions::{DEFINITIONS, Definition, Otherwise};
 use super::given::{Environment, Location, Problem, RawSettings, Source};
 use super::memory::store_bytes_max;
 use super::{PeerHint, Settings, SettingsError, Timeouts, read_file};
-use crate::files::encoding;
-use crate::files::yaml::{Entry, Form, Node, Scalar, Value};
+use paxos_ssh_interface::files::encoding;
+use paxos_ssh_interface::files::yaml::{Entry, Form, Node, Scalar, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -412,7 +412,7 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::yaml;
+    use paxos_ssh_interface::files::yaml;
 
     #[test]
     fn listeners_overlap_on_one_port_of_one_address_or_of_all() {

@@ -29,9 +29,9 @@ pub use given::{Environment, Location, Problem, Source};
 pub use loaded::overlaps;
 pub use loaded::{Loaded, read_some};
 
-use crate::paxos::ballot::NodeId;
-use crate::wire::error::{Code, Failure};
 use autopilot::AutopilotSettings;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fmt;
 use std::io::{self, Read};
 use std::net::SocketAddr;

@@ -5,10 +5,10 @@ use super::given::suggest_setting;
 use super::kind::Kind;
 use super::live::{Change, LiveSettings};
 use super::{Environment, Loaded, SettingsError};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::settings_report::{
+use paxos_ssh_interface::command::show::settings_report::{
     ChangeReport, ChangesReport, SettingHelp, SettingReport, SettingsReport,
 };
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::Path;
 
 /// Returns the text to show to a client for a setting's value. The rate limits contain the names of

@@ -10,8 +10,8 @@
 //!
 //! Nodes and `paxos-ctl` share this code, so they agree on what a name means.
 
-use crate::wire::client_request::{LoginName, Tenant};
-use crate::wire::show::escape::from_visible;
+use paxos_ssh_interface::command::show::escape::from_visible;
+use paxos_ssh_interface::wire::client_request::{LoginName, Tenant};
 
 /// Strips `prefix` from `name`, and splits the rest at the first slash. Returns `None` if either
 /// part is empty.

@@ -3,8 +3,8 @@
 
 use super::kind::{number, scalar_text, size, size_text};
 use super::tenant_name;
-use crate::files::yaml::{self, Entry, Node, Value};
-use crate::wire::client_request::Tenant;
+use paxos_ssh_interface::files::yaml::{self, Entry, Node, Value};
+use paxos_ssh_interface::wire::client_request::Tenant;
 use serde_json::json;
 use std::collections::BTreeMap;
 

@@ -5,11 +5,11 @@ use crate::api;
 use crate::api::health::{Health, Stage};
 use crate::api::health_http::{self, Pages};
 use crate::config::Settings;
+use crate::network::counters::Counters;
 use crate::node::observe::status::HttpStatus;
-use crate::telemetry::log::warn;
 use crate::telemetry::metrics::Metrics;
-use crate::transport::counters::Counters;
 use arc_swap::ArcSwapOption;
+use paxos_ssh_interface::log::warn;
 use std::sync::Arc;
 
 /// A node's metrics, health and HTTP listener.

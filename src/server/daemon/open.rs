@@ -12,23 +12,23 @@ use crate::disk::log::{self, DiskLog, LogSettings};
 use crate::disk::snapshots::reader::SnapshotError;
 use crate::disk::snapshots::{Loaded, NoSnapshots, Snapshots, thread};
 use crate::disk::{self, LogError, LogEvent, LogOwner};
+use crate::network::keyring::Keyring;
 use crate::node::rollback::{LogDoubts, identity};
 use crate::node::runtime::inbox::Inbox;
 use crate::node::start::genesis::{self, GENESIS_FILE, may_pass};
 use crate::node::start::restored::SNAPSHOTS;
 use crate::node::start::unsafe_recovery;
 use crate::node::state::events::Event;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::Configuration;
-use crate::paxos::record::Recovered;
-use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::Watchdog;
-use crate::transport::pki::identity::{
+use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::record::Recovered;
+use paxos_ssh_interface::log::warn;
+use paxos_ssh_interface::transport::pki::identity::{
     BUNDLE, HOST_CERTIFICATE, NODE_KEY, PEER_CERTIFICATE, ROOT, TrustError,
 };
-use crate::transport::pki::keyring::Keyring;
-use crate::wire::error::{Code, Failure};
-use bytes::Bytes;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};

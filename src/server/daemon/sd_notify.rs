@@ -19,9 +19,9 @@
 //! process (`NotifyAccess=main`).
 
 use crate::disk::files::{Handle, RenameError, Storage};
-use crate::files::environment;
-use crate::telemetry::log::{info, warn};
-use crate::wire::start_lines::STEPS;
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::log::{info, warn};
+use paxos_ssh_interface::wire::start_lines::STEPS;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io;

@@ -5,9 +5,9 @@ use super::stop::LOG_FLUSH_TIMEOUT;
 use crate::logging::lines;
 use crate::logging::{self, LogFormat};
 use crate::sidecar::settings::SidecarSettings;
-use crate::telemetry::log::info;
 use crate::telemetry::log_file;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::log::info;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -7,14 +7,14 @@ use crate::api::local::LocalSocket;
 use crate::api::local::accounts::{AccountSocket, Host};
 use crate::api::server::Api;
 use crate::config::Settings;
+use crate::network::keyring::Keyring;
+use crate::network::server::Server;
+use crate::network::server::session::ExecSession;
 use crate::node::runtime::handle::NodeHandle;
-use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::Beat;
-use crate::transport::pki::keyring::Keyring;
-use crate::transport::server::Server;
-use crate::transport::server::session::ExecSession;
-use crate::wire::error::{Code, Failure};
 use futures::future::OptionFuture;
+use paxos_ssh_interface::log::warn;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::Arc;
 
 /// Binds the private socket. Entering the workers' runtime registers the socket with that runtime,

@@ -10,8 +10,8 @@
 
 use super::stop::{LOG_FLUSH_TIMEOUT, STOP_GRACE};
 use crate::logging::lines;
-use crate::telemetry::log::error;
-use crate::transport::client_threads::ClientThreads;
+use crate::network::client_threads::ClientThreads;
+use paxos_ssh_interface::log::error;
 use std::io;
 use std::sync::Arc;
 use tokio::runtime::{Builder, Handle, Runtime};

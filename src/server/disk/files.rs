@@ -8,7 +8,7 @@
 //! The abstraction costs one indirect call per system call.
 
 use super::large_files;
-pub(super) use crate::files::is_out_of_space;
+pub(super) use paxos_ssh_interface::files::is_out_of_space;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
 use std::ffi::OsString;

@@ -5,7 +5,7 @@
 //! default, and needs free blocks even to overwrite data. The file attribute `C` of chattr(1) turns
 //! copy-on-write off. It also turns off the checksums of btrfs, but the log has its own checksums.
 
-use crate::telemetry::log::warn;
+use paxos_ssh_interface::log::warn;
 use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 use std::fs::File;
 use std::io;

@@ -131,7 +131,8 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
     let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
     let authority = authority.ok_or_else(|| unavailable(FORMS))?;
     let host = authority.host().trim_matches(['[', ']']);
-    let addresses = crate::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
+    let addresses =
+        paxos_ssh_interface::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
     let stream = TcpStream::connect(&addresses.map_err(unavailable)?[..]).await;
     let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
     let stream = stream.map_err(|error| match error.kind() {

@@ -5,17 +5,20 @@
 use crate::sidecar::key_routes::Headers;
 use crate::sidecar::key_routes::{Parts, read_delete, read_get, read_list, read_put};
 use crate::sidecar::target::{self, Resource};
-use crate::store::operation::Command;
-use crate::store::request::Response;
-use crate::wire::client_request::ClientRequest;
-use crate::wire::error::Failure;
-use crate::wire::log::{command, marks};
-use crate::wire::rpc::{self, RequestFrame};
-use crate::wire::words::line::{ParsedCommand, parse_args, parse_batch_entry, parse_command_line};
-use crate::wire::words::request::TIMEOUT_DEFAULT;
-use crate::wire::words::verb::{Format, Verb};
-use crate::wire::{DecodeError, rpc_size};
 use bytes::Bytes;
+use paxos_ssh_core::codec::DecodeError;
+use paxos_ssh_core::codec::{command, marks};
+use paxos_ssh_core::store::operation::Command;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::command::words::line::{
+    ParsedCommand, parse_args, parse_batch_entry, parse_command_line,
+};
+use paxos_ssh_interface::command::words::request::TIMEOUT_DEFAULT;
+use paxos_ssh_interface::command::words::verb::{Format, Verb};
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::Failure;
+use paxos_ssh_interface::wire::rpc::{self, RequestFrame};
+use paxos_ssh_interface::wire::rpc_size;
 use std::time::Duration;
 
 /// Re-encodes a decoded command. Only the newer log formats store the `requester` field. If that
@@ -27,7 +30,7 @@ pub fn encode_command(command: &Command) -> Bytes {
 
 /// A batch of lease renewals.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Renewal(crate::store::leases::Renewal);
+pub struct Renewal(paxos_ssh_core::store::leases::Renewal);
 
 impl Renewal {
     /// Decodes a log command. Returns `None` if the command is not a valid batch of renewals.

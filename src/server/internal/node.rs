@@ -2,7 +2,9 @@
 
 use crate::node::start::genesis::FoundingError;
 use crate::node::state::caller::Caller;
-use crate::wire::error::Code;
+use bytes::Bytes;
+use paxos_ssh_core::store::operation::Command;
+use paxos_ssh_interface::wire::error::Code;
 
 /// Creates a caller that has the given user name and permission to write all keys.
 pub fn caller(user: &str) -> Caller {
@@ -17,4 +19,9 @@ pub fn user_of(caller: &Caller) -> &str {
 /// Returns the error code with which a node exits after `error`.
 pub fn failure_code(error: &FoundingError) -> Code {
     error.failure_code()
+}
+
+/// Encodes the command as the value of a log slot, without a deadline.
+pub fn encode_command(command: &Command) -> Bytes {
+    paxos_ssh_core::codec::command::encode_command(command, None)
 }

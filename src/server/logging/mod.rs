@@ -3,9 +3,9 @@
 
 pub mod lines;
 
-use crate::advice::Advise;
-use crate::files::environment;
 use lines::LogLines;
+use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::files::environment;
 use std::fmt;
 use std::io::IsTerminal;
 use std::sync::Arc;

@@ -8,15 +8,17 @@
 use super::cluster::Cluster;
 use super::keys;
 use crate::api::http::Accounts;
-use crate::recipes::{KvClient, PendingResponse, remainder};
-use crate::store::answer::RESPONSE_BYTES_MAX;
-use crate::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
 use crate::tenants::memory::{Account, Charge, ResponseBuffer, SMALL_BYTES};
-use crate::wire::client_request::{ClientRequest, Detail, KeyRange, Op, Request, Response, Txn};
-use crate::wire::error::Failure;
-use crate::wire::show::answer::{CommandResult, write_line};
-use crate::wire::words::request::Format;
 use bytes::Bytes;
+use paxos_ssh_core::store::answer::RESPONSE_BYTES_MAX;
+use paxos_ssh_core::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX};
+use paxos_ssh_interface::command::show::answer::{CommandResult, write_line};
+use paxos_ssh_interface::command::words::request::Format;
+use paxos_ssh_interface::recipes::{KvClient, PendingResponse, remainder};
+use paxos_ssh_interface::wire::client_request::{
+    ClientRequest, Detail, KeyRange, Op, Request, Response, Txn,
+};
+use paxos_ssh_interface::wire::error::Failure;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
@@ -265,7 +267,7 @@ pub(super) fn render(answer: &CommandResult, format: Format, client: &Arc<Accoun
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::client_request::RangeRead;
+    use paxos_ssh_interface::wire::client_request::RangeRead;
 
     #[test]
     fn only_a_transaction_that_can_return_values_needs_memory_first() {

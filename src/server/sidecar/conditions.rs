@@ -11,14 +11,14 @@
 
 use super::key_routes::{Headers, revision_of};
 use crate::api::refusals::condition_failed;
-use crate::wire::client_request::{
+use bytes::Bytes;
+use paxos_ssh_interface::command::show::answer::{CommandResult, not_found};
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::wire::client_request::{
     Compare, Condition, Detail, KeyRange, Op, OpResult, RangeRead, Relation, Request,
     TXN_OPERATIONS_MAX, Target, Txn, TxnResult,
 };
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::{CommandResult, not_found};
-use crate::wire::show::escape::printable;
-use bytes::Bytes;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// The revision of a key that does not exist.
 const ABSENT: u64 = 0;

@@ -2,11 +2,11 @@
 //! the old and new summaries to tell whether a certificate was merely renewed or its permissions
 //! have changed.
 
-use crate::client::ssh_config::Node;
 use crate::tenants::person_name;
-use crate::transport::client::ClientIdentity;
-use crate::transport::pki::certify::{self, Certificate};
-use crate::transport::pki::logins::is_company_user;
+use paxos_ssh_client::ssh_config::Node;
+use paxos_ssh_interface::transport::client::ClientIdentity;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate};
+use paxos_ssh_interface::transport::pki::logins::is_company_user;
 use std::collections::BTreeSet;
 
 /// The parts of the credentials that an ordinary renewal leaves unchanged.

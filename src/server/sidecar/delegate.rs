@@ -1,11 +1,11 @@
 //! Gives each user of the sidecar's etcd API a separate connection to the cluster. On that
 //! connection, the node enforces the user's permissions.
 
-use crate::client::Client;
-use crate::client::group::ConnectionGroup;
-use crate::client::members::Member;
-use crate::client::ssh_config::Node;
-use crate::transport::pki::delegation::Delegation;
+use paxos_ssh_client::Client;
+use paxos_ssh_client::group::ConnectionGroup;
+use paxos_ssh_client::members::Member;
+use paxos_ssh_client::ssh_config::Node;
+use paxos_ssh_interface::transport::pki::delegation::Delegation;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// One user's connection to the cluster. It is opened on the user's first request.

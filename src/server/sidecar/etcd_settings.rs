@@ -6,8 +6,8 @@ use crate::api::http::preferences::parse_bool;
 use crate::api::socket::Access;
 use crate::etcd::members::{MEMBERS_MAX, member_url};
 use crate::etcd::ports::{Listen, Networks};
-use crate::files::home_path;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::files::home_path;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::PathBuf;
 
 /// Pairs of settings in which the first requires the second.

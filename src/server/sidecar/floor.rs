@@ -8,8 +8,8 @@
 //! a response. If that request fails, the floor is *incomplete*, and the next local read must first
 //! complete it.
 
-use crate::wire::client_request::{At, Consistency, Request, Response};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::client_request::{At, Consistency, Request, Response};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -120,7 +120,6 @@ impl Floor {
             | Response::LeaseCounts(_)
             | Response::Leases { .. }
             | Response::ImportRoom { .. } => 0,
-            _ => return,
         };
         self.raise_to(revision);
     }

@@ -4,7 +4,7 @@
 use super::cluster::Cluster;
 use super::etcd::Token;
 use super::token;
-use crate::telemetry::log::{info, warn};
+use paxos_ssh_interface::log::{info, warn};
 use std::path::Path;
 use tokio::signal::unix::Signal;
 

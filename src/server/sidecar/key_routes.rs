@@ -5,14 +5,16 @@
 
 use super::conditions::Revisions;
 use super::target::Query;
-use crate::client::TIMEOUT_MAX;
-use crate::store::command::Condition;
-use crate::wire::client_request::{At, Attach, ClientRequest, Detail, Request, Scan};
-use crate::wire::error::Failure;
-use crate::wire::show::escape::printable;
-use crate::wire::words::operands::{parse_lease, parse_ttl};
-use crate::wire::words::request::{Consistency, LIST_LIMIT_MAX, number, parse_id, parse_timeout};
 use bytes::Bytes;
+use paxos_ssh_client::TIMEOUT_MAX;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::command::words::operands::{parse_lease, parse_ttl};
+use paxos_ssh_interface::command::words::request::{
+    Consistency, LIST_LIMIT_MAX, number, parse_id, parse_timeout,
+};
+use paxos_ssh_interface::wire::client_request::{At, Attach, ClientRequest, Detail, Request, Scan};
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::Duration;
 
 /// The unparsed values of the headers that affect a key request.

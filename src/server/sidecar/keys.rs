@@ -4,20 +4,20 @@
 use super::cluster::Cluster;
 use super::delegate::Delegate;
 use super::floor::Floor;
-use crate::client::TIMEOUT_MAX;
-use crate::recipes::{KvClient, PendingResponse};
-use crate::store::view::KeyValue;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
-use crate::wire::client_request::{
+use bytes::Bytes;
+use paxos_ssh_client::TIMEOUT_MAX;
+use paxos_ssh_core::store::view::KeyValue;
+use paxos_ssh_interface::command::show::answer::not_found;
+use paxos_ssh_interface::command::words::line::ParsedCommand;
+use paxos_ssh_interface::command::words::verb::Verb;
+use paxos_ssh_interface::recipes::{KvClient, PendingResponse};
+use paxos_ssh_interface::wire::client_request::{
     At, ClientRequest, Consistency, Item, KeyRange, Op, OpResult, RangeRead, Request, Response, Txn,
 };
-use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::{ClusterId, mismatch};
-use crate::wire::show::answer::not_found;
-use crate::wire::words::line::ParsedCommand;
-use crate::wire::words::verb::Verb;
-use bytes::Bytes;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::rpc::{ClusterId, mismatch};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -219,7 +219,7 @@ impl KvClient for ClusterHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::words::line::parse_command_line;
+    use paxos_ssh_interface::command::words::line::parse_command_line;
 
     #[test]
     fn requests_with_a_long_timeout_are_left_to_a_node() {

@@ -9,8 +9,8 @@
 use super::budget::Budget;
 use crate::tenants::pool::{Permit, Pool};
 use crate::tenants::{Resource, Tenant};
-use crate::wire::client_request::{KeyRange, Op, Request};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::client_request::{KeyRange, Op, Request};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use std::time::Duration;
@@ -199,7 +199,7 @@ impl Drop for RequestPermit<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::client_request::LeaseId;
+    use paxos_ssh_interface::wire::client_request::LeaseId;
 
     #[tokio::test]
     async fn a_full_limiter_rejects_requests_and_can_be_drained() {

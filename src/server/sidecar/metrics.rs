@@ -2,9 +2,9 @@
 //! counters at 0.
 
 use crate::telemetry::histogram::Histogram;
-use crate::telemetry::log::warn;
-use crate::wire::build::Build;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::log::warn;
+use paxos_ssh_interface::wire::build::Build;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use prometheus_client::encoding::{EncodeLabelSet, text};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;

@@ -1,14 +1,14 @@
 //! Runs a short command such as `status` or `health` on a node, and interprets its JSON response.
 
-use crate::client::Client;
-use crate::client::command::Command;
-use crate::client::endpoint::{AskError, ChannelEvent};
-use crate::client::ssh_config::Node;
-use crate::wire::error::{Code, Failure};
-use crate::wire::words::line::ParsedCommand;
-use crate::wire::words::request::{Format, Verb};
 use bytes::{Bytes, BytesMut};
 use futures::stream::{FuturesUnordered, StreamExt};
+use paxos_ssh_client::Client;
+use paxos_ssh_client::command::Command;
+use paxos_ssh_client::endpoint::{AskError, ChannelEvent};
+use paxos_ssh_client::ssh_config::Node;
+use paxos_ssh_interface::command::words::line::ParsedCommand;
+use paxos_ssh_interface::command::words::request::{Format, Verb};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::Value;
 use std::time::Duration;
 

@@ -8,14 +8,14 @@ use super::key_routes::{
     HttpCall, Parts, limit, read_delete, read_get, read_list, read_put, request_id,
 };
 use super::target::{KEYS, Query, decode};
-use crate::recipes::transfer::Import;
-use crate::wire::client_request::{ClientRequest, Kind};
-use crate::wire::error::Failure;
-use crate::wire::words::data;
-use crate::wire::words::grammar::Sorted;
-use crate::wire::words::operands::Arguments;
-use crate::wire::words::recipe::{Recipe, RequestOrRecipe};
 use bytes::Bytes;
+use paxos_ssh_interface::command::words::data;
+use paxos_ssh_interface::command::words::grammar::Sorted;
+use paxos_ssh_interface::command::words::operands::Arguments;
+use paxos_ssh_interface::command::words::recipe::{Recipe, RequestOrRecipe};
+use paxos_ssh_interface::recipes::transfer::Import;
+use paxos_ssh_interface::wire::client_request::{ClientRequest, Kind};
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::Duration;
 
 type Parser = fn(Parts<'_>) -> Result<Routed, Failure>;

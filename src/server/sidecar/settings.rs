@@ -5,11 +5,11 @@
 
 use super::etcd_settings::{AwaitedImport, Port};
 use crate::api::socket::Access;
-use crate::client::TIMEOUT_MAX;
-use crate::files::{encoding, home_path};
-use crate::wire::error::{Code, Failure};
-use crate::wire::words::grammar;
-use crate::wire::words::request::parse_timeout;
+use paxos_ssh_client::TIMEOUT_MAX;
+use paxos_ssh_interface::command::words::grammar;
+use paxos_ssh_interface::command::words::request::parse_timeout;
+use paxos_ssh_interface::files::{encoding, home_path};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -4,10 +4,10 @@
 //! `/`, `%`, `..` and invalid UTF-8. Malformed input is rejected with a specific error.
 
 use crate::api::http::preferences::parse_bool;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::escape::printable;
-use crate::wire::show::probe::Probe;
-use crate::wire::words::grammar::nearest;
+use paxos_ssh_interface::command::show::escape::printable;
+use paxos_ssh_interface::command::show::probe::Probe;
+use paxos_ssh_interface::command::words::grammar::nearest;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use percent_encoding::percent_decode_str;
 
 /// The path prefix for keys.

@@ -2,8 +2,8 @@
 //!
 //! The token file is read for each request, so a new token takes effect immediately.
 
-use crate::files::{bounded, encoding};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::files::{bounded, encoding};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -6,7 +6,7 @@
 
 use crate::tenants::revocable::{RevocablePermit, RevocablePool};
 use crate::tenants::{Resource, Tenant};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;

@@ -4,10 +4,10 @@
 use super::report::Report;
 use super::view::View;
 use super::{detail, overview, tabs};
-use crate::wire::show::escape::{one_line, visible_value};
-use crate::wire::show::event::Moment;
-use crate::wire::show::report::StatusReport;
-use crate::wire::words::top::Tab;
+use paxos_ssh_interface::command::show::escape::{one_line, visible_value};
+use paxos_ssh_interface::command::show::event::Moment;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::command::words::top::Tab;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Stylize};

@@ -28,11 +28,11 @@ mod tabs;
 mod tests;
 mod view;
 
-use crate::wire::error::{Code, Failure};
-use crate::wire::words::top::{Tab, TopQuery};
 use bytes::Bytes;
 use futures::future::{Either, maybe_done, select};
 use paint::Painter;
+use paxos_ssh_interface::command::words::top::{Tab, TopQuery};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use report::Report;
 use std::time::Duration;
 use view::{Next, View};

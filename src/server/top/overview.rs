@@ -6,10 +6,12 @@ use super::grid::Grid;
 use super::load::Point;
 use super::report::{Report, Sample};
 use super::view::View;
-use crate::wire::show::escape::one_line;
-use crate::wire::show::last_backup::LastBackupReport;
-use crate::wire::show::report::{MemberReport, StatusReport, StoreReport, mebibytes};
-use crate::wire::show::table::short_duration;
+use paxos_ssh_interface::command::show::escape::one_line;
+use paxos_ssh_interface::command::show::last_backup::LastBackupReport;
+use paxos_ssh_interface::command::show::report::{
+    MemberReport, StatusReport, StoreReport, mebibytes,
+};
+use paxos_ssh_interface::command::show::table::short_duration;
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Style, Stylize};
@@ -73,7 +75,7 @@ fn problems(report: &Report, width: u16) -> Vec<Line<'static>> {
     if let Some(StatusReport { node, why, next, .. }) = all.find(|it| !it.why.is_empty()) {
         let from =
             if *node == report.node.status.node { String::new() } else { format!("{node}: ") };
-        rows.extend([("why", from + why), ("next", crate::advice::decode(next))]);
+        rows.extend([("why", from + why), ("next", paxos_ssh_interface::advice::decode(next))]);
     }
     let expiries = report.samples().filter_map(|it| Some((certificate(it)?, &it.status.node)));
     if let Some((seconds, node)) = expiries.min().filter(|it| it.0 < CERTIFICATE_WARNING_SECONDS) {

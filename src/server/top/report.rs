@@ -1,12 +1,12 @@
 //! The data that a node sends for one screen refresh (frame) of `paxos top`. These types also
 //! define the output of `paxos top -o json`, to which later versions may add fields.
 
-use crate::wire::error::Failure;
-use crate::wire::show::event::{Moment, ProtocolEvent};
-use crate::wire::show::last_backup::LastBackupReport;
-use crate::wire::show::report::StatusReport;
-use crate::wire::show::users::UsersReport;
 use base64::prelude::{BASE64_STANDARD, Engine};
+use paxos_ssh_interface::command::show::event::{Moment, ProtocolEvent};
+use paxos_ssh_interface::command::show::last_backup::LastBackupReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::command::show::users::UsersReport;
+use paxos_ssh_interface::wire::error::Failure;
 use serde::{Deserialize, Serialize};
 
 /// The maximum number of rows in each list of a report, which is enough for several screens.

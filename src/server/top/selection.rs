@@ -2,7 +2,7 @@
 
 use super::report::{Contender, KeyRow, LeaseRow};
 use super::view::{Subject, View};
-use crate::wire::words::top::Tab;
+use paxos_ssh_interface::command::words::top::Tab;
 use std::cmp::Reverse;
 
 pub(super) const KEY_SORTS: [&str; 3] = ["KEY", "REVISION", "BYTES"];

@@ -3,9 +3,9 @@
 use super::keyboard::{Key, Keyboard};
 use super::load::Load;
 use super::report::Report;
-use crate::wire::error::Failure;
-use crate::wire::show::event::Moment;
-use crate::wire::words::top::{Tab, TopQuery};
+use paxos_ssh_interface::command::show::event::Moment;
+use paxos_ssh_interface::command::words::top::{Tab, TopQuery};
+use paxos_ssh_interface::wire::error::Failure;
 
 /// The maximum length of the key prefix that the user can type to filter a list. It is more than
 /// fits on a screen line, and less than the maximum size of a key.

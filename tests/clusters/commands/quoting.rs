@@ -4,7 +4,7 @@
 use crate::coordination::{one_node, shell};
 use crate::{exit, permit};
 use paxos_ssh_client::blocking::Client;
-use paxos_ssh_protocol::wire::local::{PieceKind, piece_header};
+use paxos_ssh_interface::wire::local::{PieceKind, piece_header};
 use serde_json::{Value, json};
 use std::ffi::OsStr;
 use std::io::{Read, Write};

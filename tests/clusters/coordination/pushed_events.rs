@@ -13,14 +13,14 @@ use paxos_ssh_client::internal::Submit;
 use paxos_ssh_client::rpc::{Receives, RpcClient, Sends};
 use paxos_ssh_client::rpc_error::RpcError;
 use paxos_ssh_client::ssh_config::SshConfig;
-use paxos_ssh_protocol::store::events::{Poll, Position};
-use paxos_ssh_protocol::store::request::{Request, Response};
-use paxos_ssh_protocol::transport::client::{
+use paxos_ssh_core::store::events::{Poll, Position};
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_interface::transport::client::{
     ChannelEvent, ChannelReceiver, ChannelSender, Connection, dial,
 };
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::wire::client_request::ClientRequest;
-use paxos_ssh_protocol::wire::frame::{FrameDecoder, FrameKind, put_frame};
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::frame::{FrameDecoder, FrameKind, put_frame};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;

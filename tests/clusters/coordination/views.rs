@@ -6,7 +6,7 @@ use super::{Background, one_node, sh};
 use crate::{exit, permit};
 use paxos_ssh_client::blocking::Client;
 use paxos_ssh_client::{Op, Txn};
-use paxos_ssh_protocol::recipes::transfer::{EXPORT_BEGIN, EXPORT_END};
+use paxos_ssh_interface::recipes::transfer::{EXPORT_BEGIN, EXPORT_END};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::process::Signal;

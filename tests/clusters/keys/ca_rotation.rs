@@ -11,9 +11,9 @@
 
 use super::fixtures::{login_with, pids, rotate, while_writing};
 use crate::{exit, permit};
-use paxos_ssh_protocol::transport::pki::certify;
-use paxos_ssh_protocol::transport::pki::certify::load_private_key;
-use paxos_ssh_protocol::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::certify::load_private_key;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;

@@ -5,12 +5,12 @@ use super::fixtures::{Batch, pids};
 use crate::coordination::{one_node, sh};
 use crate::{exit, permit};
 use paxos_ssh_client::blocking::Client;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::pki::certify;
-use paxos_ssh_protocol::transport::pki::certify::{
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::certify::{
     Certificate, PersonGrant, PublicKey, Validity, certificate_line,
 };
-use paxos_ssh_protocol::transport::pki::identity::{HOST_CERTIFICATE, MEMBERS, PEER_CERTIFICATE};
+use paxos_ssh_interface::transport::pki::identity::{HOST_CERTIFICATE, MEMBERS, PEER_CERTIFICATE};
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};

@@ -4,7 +4,7 @@
 use crate::exit;
 use paxos_ssh_controller::keys::Issuer;
 use paxos_ssh_controller::keys::signers::nobody;
-use paxos_ssh_protocol::transport::pki::certify::PersonGrant;
+use paxos_ssh_interface::transport::pki::certify::PersonGrant;
 use serde_json::Value;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -10,8 +10,8 @@ use super::fixtures::{
     copy_keys_directory, ctl_with_keys, login_with, pids, rotate, while_writing,
 };
 use crate::{exit, permit};
-use paxos_ssh_protocol::transport::pki::certify::load_private_key;
-use paxos_ssh_protocol::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::transport::pki::certify::load_private_key;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use std::fs;
 use support::{Cluster, NODES, poll_until};
 

@@ -4,10 +4,10 @@
 use super::fixtures::is_accepted;
 use crate::coordination::one_node;
 use crate::permit;
-use paxos_ssh_protocol::transport::pki::bundle::{CaRole, fingerprint};
-use paxos_ssh_protocol::transport::pki::certify::load_private_key;
-use paxos_ssh_protocol::transport::pki::revoked_names::RevokedName;
-use paxos_ssh_protocol::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
+use paxos_ssh_interface::transport::pki::certify::load_private_key;
+use paxos_ssh_interface::transport::pki::revoked_names::RevokedName;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::fs;
 use std::ops::Range;
 use support::Cluster;

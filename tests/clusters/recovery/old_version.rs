@@ -1,16 +1,16 @@
 //! Tests clusters whose logs an earlier release left at cluster version 1.
 
 use crate::{exit, permit};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::telemetry::metrics::LogMetrics;
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
 use paxos_ssh_server::disk::files::Kernel;
 use paxos_ssh_server::disk::log::writer::Step;
 use paxos_ssh_server::disk::log::{open_stepped, survey};
 use paxos_ssh_server::disk::{Log, LogOwner, watched};
+use paxos_ssh_server::telemetry::metrics::LogMetrics;
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::fs;
 use std::sync::Arc;
 use support::disk::SMALL;

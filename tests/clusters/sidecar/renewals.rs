@@ -8,7 +8,7 @@
 use super::{Response, Sidecar};
 use crate::coordination::one_node;
 use crate::permit;
-use paxos_ssh_protocol::wire::local::{PieceKind, piece_header};
+use paxos_ssh_interface::wire::local::{PieceKind, piece_header};
 use rustix::process::Signal;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;

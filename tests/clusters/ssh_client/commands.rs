@@ -1,7 +1,7 @@
 //! Checks reads and writes over `ssh`, and the errors for invalid commands.
 
 use crate::exit::{NOT_FOUND, REJECTED, USAGE};
-use paxos_ssh_protocol::store::command::REQUEST_ID_BYTES_MAX;
+use paxos_ssh_core::store::command::REQUEST_ID_BYTES_MAX;
 use std::process::Command;
 use support::{Cluster, NODES, run};
 

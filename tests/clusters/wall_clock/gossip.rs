@@ -9,20 +9,20 @@ use bytes::{Bytes, BytesMut};
 use paxos_ssh_client::internal::Submit;
 use paxos_ssh_client::rpc::RpcClient;
 use paxos_ssh_client::ssh_config::SshConfig;
-use paxos_ssh_protocol::gossip::message::{Digest, GossipMessage};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::transport::client;
-use paxos_ssh_protocol::transport::client::ClientIdentity;
-use paxos_ssh_protocol::transport::peers::gossip::GOSSIP_SUBSYSTEM;
-use paxos_ssh_protocol::transport::pki::certify;
-use paxos_ssh_protocol::transport::pki::certify::Validity;
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::wire::client_request::ClientRequest;
-use paxos_ssh_protocol::wire::frame::{
+use paxos_ssh_core::gossip::message::{Digest, GossipMessage};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_interface::transport::client;
+use paxos_ssh_interface::transport::client::ClientIdentity;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::certify::Validity;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::frame::{
     FrameKind, Hello, PROTOCOL_VERSIONS, encode_hello, put_frame,
 };
-use paxos_ssh_protocol::wire::peer::gossip::encode_gossip;
+use paxos_ssh_server::formats::peer::gossip::encode_gossip;
+use paxos_ssh_server::network::peers::gossip::GOSSIP_SUBSYSTEM;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};

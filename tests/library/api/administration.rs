@@ -8,7 +8,7 @@ use super::{
     EXIT_BUSY, EXIT_DEGRADED, EXIT_DENIED, EXIT_NEGATIVE, EXIT_NO_QUORUM, EXIT_UNKNOWN_OUTCOME,
     EXIT_USAGE, exec, failure, run, run_as, success, user,
 };
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
 use serde_json::json;
 use support::fake_node::{Behaviour, FakeNode};

@@ -2,7 +2,7 @@
 //! response per line. With `--window N`, up to N requests run concurrently.
 
 use super::{EXIT_INTERRUPTED, run_with_input, start_command, wait_for_exit};
-use paxos_ssh_protocol::transport::server::session::OutputEvent;
+use paxos_ssh_server::network::server::session::OutputEvent;
 use serde_json::{Value, json};
 use std::time::Duration;
 use support::fake_node::FakeNode;

@@ -5,9 +5,9 @@ use super::{
     admin, exec, failure, run, run_as, start_command, success, user, user_with_forced_command,
     wait_for_exit,
 };
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::pki::identity::Principal;
-use paxos_ssh_protocol::transport::server::session::ExecRequest;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::identity::Principal;
+use paxos_ssh_server::network::server::session::ExecRequest;
 use serde_json::json;
 use support::fake_node::{Behaviour, FakeNode};
 

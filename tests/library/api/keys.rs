@@ -3,7 +3,7 @@
 use super::{
     EXIT_NEGATIVE, EXIT_USAGE, failure, run, run_with_input, start_command, success, wait_for_exit,
 };
-use paxos_ssh_protocol::transport::server::session::OutputEvent;
+use paxos_ssh_server::network::server::session::OutputEvent;
 use serde_json::json;
 use std::time::Duration;
 use support::fake_node::FakeNode;

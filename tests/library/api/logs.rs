@@ -5,10 +5,10 @@ use super::{
     EXIT_BUSY, EXIT_INTERRUPTED, EXIT_NEGATIVE, EXIT_USAGE, admin, exec, failure, run,
     run_with_input, start_command, success, wait_for_exit,
 };
-use paxos_ssh_protocol::paxos::ballot::{NodeId, ProposalNumber, Slot};
-use paxos_ssh_protocol::transport::server::session::{Attachment, ExecSession, OutputEvent};
-use paxos_ssh_protocol::wire::show::event::{Direction, Moment, ProtocolEvent, What};
-use paxos_ssh_protocol::wire::show::report::JsonId;
+use paxos_ssh_core::paxos::ballot::{NodeId, ProposalNumber, Slot};
+use paxos_ssh_interface::command::show::event::{Direction, Moment, ProtocolEvent, What};
+use paxos_ssh_interface::command::show::report::JsonId;
+use paxos_ssh_server::network::server::session::{Attachment, ExecSession, OutputEvent};
 use paxos_ssh_server::node::observe::recorder::{Detail, Peers, Recorded};
 use serde_json::json;
 use std::net::SocketAddr;

@@ -10,9 +10,9 @@ mod keys;
 mod logs;
 mod rpc;
 
-use paxos_ssh_protocol::transport::pki::identity::Principal;
-use paxos_ssh_protocol::transport::pki::rights::Rights;
-use paxos_ssh_protocol::transport::server::session::{
+use paxos_ssh_interface::transport::pki::identity::Principal;
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_server::network::server::session::{
     Attachment, ExecRequest, ExecSession, OutputEvent,
 };
 use serde_json::Value;

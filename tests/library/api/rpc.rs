@@ -3,15 +3,15 @@
 
 use super::{EXIT_CORRUPT, admin, open_session, run_as, user, wait_for_exit};
 use bytes::{Bytes, BytesMut};
-use paxos_ssh_protocol::internal::wire::encode_request;
-use paxos_ssh_protocol::store::KeyValue;
-use paxos_ssh_protocol::store::request::Response;
-use paxos_ssh_protocol::transport::server::session::{ExecRequest, OutputEvent};
-use paxos_ssh_protocol::wire::client_request::ClientRequest;
-use paxos_ssh_protocol::wire::error::Code;
-use paxos_ssh_protocol::wire::frame::{FrameDecoder, FrameKind, put_frame};
-use paxos_ssh_protocol::wire::rpc::decode_response;
-use paxos_ssh_protocol::wire::words::request::Consistency;
+use paxos_ssh_core::store::KeyValue;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::command::words::request::Consistency;
+use paxos_ssh_interface::internal::wire::encode_request;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::Code;
+use paxos_ssh_interface::wire::frame::{FrameDecoder, FrameKind, put_frame};
+use paxos_ssh_interface::wire::rpc::decode_response;
+use paxos_ssh_server::network::server::session::{ExecRequest, OutputEvent};
 use std::time::Duration;
 use support::fake_node::FakeNode;
 
@@ -38,7 +38,7 @@ fn rpc_get(id: u64, key: &str) -> Bytes {
 
 fn decode_responses(
     bytes: &[u8],
-) -> Vec<(u64, Result<Response, paxos_ssh_protocol::wire::error::Failure>)> {
+) -> Vec<(u64, Result<Response, paxos_ssh_interface::wire::error::Failure>)> {
     let mut decoder = FrameDecoder::new();
     let mut input = bytes;
     let mut responses = Vec::new();

@@ -5,8 +5,8 @@
 use super::{TIMEOUT, connect, get, put, wait_for_first_write};
 use paxos_ssh_client::internal::Submit;
 use paxos_ssh_client::rpc_error::RpcError;
-use paxos_ssh_protocol::store::request::Response;
-use paxos_ssh_protocol::wire::error::Code;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::wire::error::Code;
 use std::time::Duration;
 use support::fake_node::{Behaviour, FakeNode};
 use tokio_util::sync::CancellationToken;

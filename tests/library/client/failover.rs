@@ -6,9 +6,9 @@
 use super::{StoppableNode, TIMEOUT, get, put, wait_for_first_write};
 use paxos_ssh_client::cluster::{Cluster, Open, Opens};
 use paxos_ssh_client::internal::Submit;
-use paxos_ssh_protocol::store::KeyValue;
-use paxos_ssh_protocol::store::request::Response;
-use paxos_ssh_protocol::wire::error::Code;
+use paxos_ssh_core::store::KeyValue;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::wire::error::Code;
 use std::sync::Arc;
 use std::time::Duration;
 use support::fake_node::{Behaviour, FakeNode};

@@ -6,8 +6,8 @@
 use super::{StoppableNode, put};
 use paxos_ssh_client::cluster::Cluster;
 use paxos_ssh_client::internal::Submit;
-use paxos_ssh_protocol::store::request::Response;
-use paxos_ssh_protocol::wire::error::Code;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::wire::error::Code;
 use std::time::Duration;
 use support::fake_node::{Behaviour, FakeNode};
 

@@ -5,12 +5,12 @@
 //! messages, called chunks. Only one replica runs, and the test plays its peers.
 
 use super::{TIMING, genesis_record, start_replica};
-use paxos_ssh_protocol::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
-use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
-use paxos_ssh_protocol::paxos::effects::Effects;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload, Statement, Value};
-use paxos_ssh_protocol::paxos::replica::Replica;
-use paxos_ssh_protocol::paxos::timing::Timing;
+use paxos_ssh_core::paxos::ballot::{Ballot, Incarnation, NodeId, ProposalNumber, Slot};
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_core::paxos::effects::Effects;
+use paxos_ssh_core::paxos::message::{Entry, Payload, Statement, Value};
+use paxos_ssh_core::paxos::replica::Replica;
+use paxos_ssh_core::paxos::timing::Timing;
 use std::collections::VecDeque;
 use std::sync::Arc;
 

@@ -6,9 +6,9 @@
 //! the slot is chosen, the acceptor must not conclude that the old proposal won.
 
 use super::manual_network::{ManualNetwork, Request, is_statement};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::paxos::replica::Replica;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::replica::Replica;
 
 #[test]
 fn a_deposed_leader_cannot_make_a_follower_learn_a_wrong_value() {

@@ -6,18 +6,18 @@ use crate::driver_fixture::{
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     Ballot, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
-use paxos_ssh_protocol::paxos::message::{Entry, Message, Statement};
-use paxos_ssh_protocol::telemetry::metrics::ConsensusMetrics;
-use paxos_ssh_protocol::telemetry::phase_metrics::CampaignCause;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_core::paxos::message::{Entry, Message, Statement};
 use paxos_ssh_server::disk::log::memory::MemoryDisk;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
 use paxos_ssh_server::node::driver::Driver;
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::TICK;
+use paxos_ssh_server::telemetry::metrics::ConsensusMetrics;
+use paxos_ssh_server::telemetry::phase_metrics::CampaignCause;
 use std::sync::Arc;
 use std::time::Duration;
 

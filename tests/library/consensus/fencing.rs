@@ -6,14 +6,14 @@
 //! own node must stop counting. Only one replica of three runs, and the test plays its peers.
 
 use super::{genesis_record, start_replica};
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     Ballot, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::effects::{Effects, Note, Offence, StepDown};
-use paxos_ssh_protocol::paxos::message::Pledge;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::replica::Replica;
-use paxos_ssh_protocol::paxos::rollback::HighestPledge;
+use paxos_ssh_core::paxos::effects::{Effects, Note, Offence, StepDown};
+use paxos_ssh_core::paxos::message::Pledge;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::replica::Replica;
+use paxos_ssh_core::paxos::rollback::HighestPledge;
 
 const ME: NodeId = NodeId(1);
 /// The peer that reports the rollback.

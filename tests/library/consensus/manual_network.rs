@@ -3,10 +3,10 @@
 //! Nodes are identified by the numbers 1 to 5. All of them have all roles.
 
 use super::{genesis_record, start_replica};
-use paxos_ssh_protocol::paxos::ballot::{Incarnation, NodeId, Slot};
-use paxos_ssh_protocol::paxos::effects::{Effects, Token};
-use paxos_ssh_protocol::paxos::message::{Entry, Message, Statement, Value};
-use paxos_ssh_protocol::paxos::replica::Replica;
+use paxos_ssh_core::paxos::ballot::{Incarnation, NodeId, Slot};
+use paxos_ssh_core::paxos::effects::{Effects, Token};
+use paxos_ssh_core::paxos::message::{Entry, Message, Statement, Value};
+use paxos_ssh_core::paxos::replica::Replica;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,12 +3,12 @@
 
 use super::{TIMING, start_replica};
 use crate::driver_fixture::{all_roles, configuration};
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, Incarnation, NodeId, Slot, VoterGeneration};
-use paxos_ssh_protocol::paxos::configuration::{Configuration, Genesis, Roles};
-use paxos_ssh_protocol::paxos::effects::{Effects, Token};
-use paxos_ssh_protocol::paxos::message::{Entry, Message, Payload, Pledge, Statement};
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::replica::Replica;
+use paxos_ssh_core::paxos::ballot::{ClusterId, Incarnation, NodeId, Slot, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{Configuration, Genesis, Roles};
+use paxos_ssh_core::paxos::effects::{Effects, Token};
+use paxos_ssh_core::paxos::message::{Entry, Message, Payload, Pledge, Statement};
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::replica::Replica;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 

@@ -16,16 +16,16 @@ mod separate_roles;
 mod waiting;
 
 use crate::driver_fixture::all_roles;
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, Incarnation, NodeId, VoterGeneration};
-use paxos_ssh_protocol::paxos::configuration::{
+use paxos_ssh_core::paxos::ballot::{ClusterId, Incarnation, NodeId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
 };
-use paxos_ssh_protocol::paxos::effects::Effects;
-use paxos_ssh_protocol::paxos::message::Value;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::{Record, Recovered};
-use paxos_ssh_protocol::paxos::replica::{Replica, Start};
-use paxos_ssh_protocol::paxos::timing::Timing;
+use paxos_ssh_core::paxos::effects::Effects;
+use paxos_ssh_core::paxos::message::Value;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::{Record, Recovered};
+use paxos_ssh_core::paxos::replica::{Replica, Start};
+use paxos_ssh_core::paxos::timing::Timing;
 
 /// The timeouts of all replicas in these tests, in ticks.
 const TIMING: Timing = Timing { heartbeat: 5, election: 25, request: 12 };

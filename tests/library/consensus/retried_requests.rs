@@ -2,8 +2,8 @@
 //! that request is still waiting to be chosen.
 
 use super::manual_network::{ManualNetwork, Request, is_statement};
-use paxos_ssh_protocol::paxos::message::{Message, Payload, Statement};
-use paxos_ssh_protocol::paxos::replica::Replica;
+use paxos_ssh_core::paxos::message::{Message, Payload, Statement};
+use paxos_ssh_core::paxos::replica::Replica;
 
 #[test]
 fn a_retry_is_dropped_while_the_second_of_two_copies_is_in_flight() {

@@ -1,12 +1,12 @@
 //! Tests an acceptor that waits for its peers' reports after a boot. The test plays the peers.
 
 use super::{genesis_record, start_replica};
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     Ballot, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::message::{Entry, StateReport, Statement, Vote};
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_core::paxos::message::{Entry, StateReport, Statement, Vote};
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
 use std::sync::Arc;
 
 const ME: NodeId = NodeId(1);

@@ -6,13 +6,13 @@
 
 use super::{CLI_PAGE, assert_up_to_date, json_fields};
 use clap::{Arg, ArgAction, Command};
-use paxos_ssh_protocol::internal::wire::{check_words, render_leader, render_response};
-use paxos_ssh_protocol::store::request::{Consistency, Request, Response, Scan};
-use paxos_ssh_protocol::wire::client_request::ClientRequest;
-use paxos_ssh_protocol::wire::error::Code;
-use paxos_ssh_protocol::wire::show::answer::{Page, Record, render_failure};
-use paxos_ssh_protocol::wire::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, forms};
-use paxos_ssh_protocol::wire::words::request::Format;
+use paxos_ssh_core::store::request::{Consistency, Request, Response, Scan};
+use paxos_ssh_interface::command::show::answer::{Page, Record, render_failure};
+use paxos_ssh_interface::command::words::grammar::{COMMON_FLAGS, FlagSpec, VERBS, forms};
+use paxos_ssh_interface::command::words::request::Format;
+use paxos_ssh_interface::internal::wire::{check_words, render_leader, render_response};
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::Code;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -146,7 +146,7 @@ fn write_paxos(page: &mut String) {
     for spec in VERBS.iter().filter(|spec| !spec.flags.is_empty()) {
         write_paxos_flags(page, &format!("`paxos {}`", spec.name), spec.flags);
     }
-    write_clap_flags(page, "`paxos sidecar`", &paxos_ssh_controller::cli::sidecar::grammar());
+    write_clap_flags(page, "`paxos sidecar`", &paxos_ssh_cli::sidecar::grammar());
 }
 
 fn write_paxos_flags(page: &mut String, owner: &str, specs: &[FlagSpec]) {
@@ -330,10 +330,10 @@ fn write_json(page: &mut String) {
     let _ = write!(page, "$ paxos get -o json\n{}```\n", utf8(&failure));
     page.push_str(LEASE_FIELD);
     for (title, file, name) in [
-        ("paxos status", "src/protocol/wire/show/report.rs", "StatusReport"),
-        ("paxos health", "src/protocol/wire/show/report.rs", "HealthReport"),
-        ("paxos config show", "src/protocol/wire/show/settings_report.rs", "SettingsReport"),
-        ("paxos config diff", "src/protocol/wire/show/settings_report.rs", "ChangesReport"),
+        ("paxos status", "src/interface/command/show/report.rs", "StatusReport"),
+        ("paxos health", "src/interface/command/show/report.rs", "HealthReport"),
+        ("paxos config show", "src/interface/command/show/settings_report.rs", "SettingsReport"),
+        ("paxos config diff", "src/interface/command/show/settings_report.rs", "ChangesReport"),
         ("paxos-ctl status", "src/controller/tools/status/overview.rs", "Overview"),
         ("paxos-ctl bench", "src/controller/tools/bench/report.rs", "BenchReport"),
     ] {
@@ -351,5 +351,5 @@ fn utf8(bytes: &[u8]) -> &str {
 
 #[test]
 fn the_command_reference_matches_the_code() {
-    assert_up_to_date(CLI_PAGE, &generate(&paxos_ssh_controller::cli::ctl::grammar()));
+    assert_up_to_date(CLI_PAGE, &generate(&paxos_ssh_cli::ctl::grammar()));
 }

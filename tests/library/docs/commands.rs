@@ -4,7 +4,7 @@
 use super::markdown::code_spans;
 use super::{CLI_PAGE, all_pages, root};
 use clap::error::ErrorKind;
-use paxos_ssh_protocol::internal::wire::check_words;
+use paxos_ssh_interface::internal::wire::check_words;
 use std::path::Path;
 
 /// The shell operators that end a command's arguments.
@@ -69,7 +69,7 @@ fn paxos_ctl_error(args: &[String], arguments: Arguments) -> Option<String> {
     // Skip the `--` in `cargo run --bin paxos-ctl -- …`.
     let args = args.strip_prefix(&["--".to_owned()]).unwrap_or(args);
     let line = std::iter::once("paxos-ctl").chain(args.iter().map(String::as_str));
-    let error = paxos_ssh_controller::cli::ctl::grammar().try_get_matches_from(line).err()?;
+    let error = paxos_ssh_cli::ctl::grammar().try_get_matches_from(line).err()?;
     let is_incomplete = matches!(
         error.kind(),
         ErrorKind::MissingRequiredArgument
@@ -90,7 +90,7 @@ fn paxos_error(args: &[String], arguments: Arguments) -> Option<String> {
         return None;
     }
     if args[0] == "sidecar" {
-        let parsed = paxos_ssh_controller::cli::sidecar::grammar().try_get_matches_from(args);
+        let parsed = paxos_ssh_cli::sidecar::grammar().try_get_matches_from(args);
         return parsed.err().filter(clap::Error::use_stderr).map(|error| error.to_string());
     }
     // Replace shell variables and uppercase placeholders with a number.

@@ -1,18 +1,18 @@
 //! Checks `docs/reference/limits.md` against the constants in the code.
 
 use super::read;
-use paxos_ssh_protocol::files::yaml;
-use paxos_ssh_protocol::internal::wire::check_words;
-use paxos_ssh_protocol::paxos::ballot::PROPOSERS_PER_COUNTER;
-use paxos_ssh_protocol::paxos::members::change::MEMBERS_MAX;
-use paxos_ssh_protocol::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
-use paxos_ssh_protocol::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::wire::words::logs::LOG_LINES_MAX;
-use paxos_ssh_protocol::wire::words::request::{
+use paxos_ssh_core::paxos::ballot::PROPOSERS_PER_COUNTER;
+use paxos_ssh_core::paxos::members::change::MEMBERS_MAX;
+use paxos_ssh_core::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
+use paxos_ssh_core::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
+use paxos_ssh_interface::command::words::logs::LOG_LINES_MAX;
+use paxos_ssh_interface::command::words::request::{
     BATCH_WINDOW_MAX, ID_BYTES_MAX, LINE_BYTES_MAX, LIST_ANSWER_BYTES_MAX, LIST_LIMIT_MAX,
     TIMEOUT_MAX,
 };
+use paxos_ssh_interface::files::yaml;
+use paxos_ssh_interface::internal::wire::check_words;
+use paxos_ssh_interface::transport::settings::Settings;
 use paxos_ssh_server::api::local::CONNECTIONS_MAX;
 
 /// Formats a number with thousands separators, such as 1,048,576.

@@ -2,10 +2,10 @@
 
 use super::read;
 use crate::keys::node_files::NodeFiles;
-use paxos_ssh_protocol::telemetry::metrics::{Metrics, to_prometheus};
-use paxos_ssh_protocol::transport::counters::Counters;
 use paxos_ssh_server::api::health_http;
+use paxos_ssh_server::network::counters::Counters;
 use paxos_ssh_server::sidecar;
+use paxos_ssh_server::telemetry::metrics::{Metrics, to_prometheus};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

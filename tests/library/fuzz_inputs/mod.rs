@@ -5,7 +5,7 @@
 //! error, so that a wrong path cannot make the tests pass.
 //!
 //! `UPDATE_SEEDS=1 cargo test --release --test library fuzz_inputs` writes the handwritten seeds of
-//! `seeds.rs`. Seeds named `generated-*` come from `src/protocol/wire/properties/fuzz_seeds.rs`,
+//! `seeds.rs`. Seeds named `generated-*` come from `src/server/formats/properties/fuzz_seeds.rs`,
 //! and `released-*` were encoded by 0.4.0. Seeds named by a digest were kept by the fuzzer because
 //! they add coverage.
 

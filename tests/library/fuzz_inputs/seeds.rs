@@ -1,27 +1,25 @@
 //! Handwritten fuzzer seeds, one for each kind of input, so that the fuzzer need not discover the
 //! format of a certificate or a configuration. The seeds for messages, requests and records are
-//! generated in `src/protocol/wire/properties`.
+//! generated in `src/server/formats/properties`.
 
 use super::checks::memory_files::MemoryFiles;
 use super::checks::{certificate, snapshot};
 use bytes::{Bytes, BytesMut};
-use paxos_ssh_protocol::gossip::message::{
-    AgedRecord, Ages, Buckets, Digest, GossipMessage, Version,
-};
-use paxos_ssh_protocol::gossip::record::{Health, Record as GossipRecord, Report, Stamp};
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::configuration::*;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::wire::frame::{FrameKind, Hello, encode_hello, put_frame};
-use paxos_ssh_protocol::wire::peer::gossip::encode_gossip;
+use paxos_ssh_core::gossip::message::{AgedRecord, Ages, Buckets, Digest, GossipMessage, Version};
+use paxos_ssh_core::gossip::record::{Health, Record as GossipRecord, Report, Stamp};
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::configuration::*;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_interface::wire::frame::{FrameKind, Hello, encode_hello, put_frame};
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use paxos_ssh_server::disk::snapshots::thread::open_stepped;
 use paxos_ssh_server::disk::snapshots::{Snapshot, SnapshotHead, Snapshots};
+use paxos_ssh_server::formats::peer::gossip::encode_gossip;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -4,13 +4,13 @@
 //! A ballot is shown as `NUMBER/runN`, where N is the incarnation of the process that issued it,
 //! because two incarnations of a node can use the same ballot number.
 
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::effects::{ConfirmedRead, Note, Rejection, Token};
-use paxos_ssh_protocol::paxos::message::{
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::effects::{ConfirmedRead, Note, Rejection, Token};
+use paxos_ssh_core::paxos::message::{
     DiskHealth, Entry, Message, Payload, Pledge, Statement, Vote,
 };
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::replica::Status;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::replica::Status;
 
 fn format_ballot(ballot: Ballot) -> String {
     match ballot == Ballot::ZERO {

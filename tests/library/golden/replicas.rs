@@ -5,18 +5,18 @@
 //! after its log record is durable.
 
 use super::format;
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     ClusterId, Incarnation, NodeId, ProposerId, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::configuration::{
+use paxos_ssh_core::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
 };
-use paxos_ssh_protocol::paxos::effects::{Effects, PendingPledge, Token};
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered};
-use paxos_ssh_protocol::paxos::replica::{Replica, Start};
-use paxos_ssh_protocol::paxos::timing::Timing;
+use paxos_ssh_core::paxos::effects::{Effects, PendingPledge, Token};
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_core::paxos::replica::{Replica, Start};
+use paxos_ssh_core::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// A heartbeat every 5 ticks and an election after 25. Round numbers keep the traces readable.

@@ -24,7 +24,7 @@
 //! | `status` | prints one line per node |
 
 use super::replicas::TracedReplicas;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use std::fmt::Write as _;
 
 /// The default maximum number of open slots.

@@ -2,7 +2,7 @@
 
 use super::{load, load_desired, three_nodes};
 use paxos_ssh_controller::desired::Topology;
-use paxos_ssh_protocol::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::Path;
 
 /// Returns the three-node inventory with an extra group variable, on line 5.

@@ -3,8 +3,8 @@
 use paxos_ssh_controller::desired::Topology;
 use paxos_ssh_controller::facts::state::ClusterState;
 use paxos_ssh_controller::host::connection::Connection;
-use paxos_ssh_protocol::paxos::ballot::ClusterId;
-use paxos_ssh_protocol::wire::log::genesis::decode_genesis;
+use paxos_ssh_core::paxos::ballot::ClusterId;
+use paxos_ssh_server::formats::log::genesis::decode_genesis;
 use std::path::Path;
 
 fn load_example(name: &str) -> Topology {

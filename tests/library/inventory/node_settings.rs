@@ -5,7 +5,7 @@
 use super::{load, three_nodes};
 use paxos_ssh_controller::desired::tuning::Tuning;
 use paxos_ssh_controller::facts::settings_file::settings_text;
-use paxos_ssh_protocol::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_server::config::autopilot::AutopilotMode;
 use paxos_ssh_server::config::{Environment, Loaded};
 

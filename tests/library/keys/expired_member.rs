@@ -4,25 +4,24 @@
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
-use paxos_ssh_protocol::transport::client::{
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId};
+use paxos_ssh_interface::transport::client;
+use paxos_ssh_interface::transport::client::{
     ClientIdentity, Connection, DialError, Endpoint, HostCheck,
 };
-use paxos_ssh_protocol::transport::counters::Counters;
-use paxos_ssh_protocol::transport::peers::{PeerAddress, Peers, PeersOptions};
-use paxos_ssh_protocol::transport::pki::bundle::{Ca, CaRole, CaStage};
-use paxos_ssh_protocol::transport::pki::certify;
-use paxos_ssh_protocol::transport::pki::certify::{PrivateKey, PublicKey, Validity};
-use paxos_ssh_protocol::transport::pki::identity::{NodeKeys, PeerExpiry, Trust};
-use paxos_ssh_protocol::transport::pki::live::LiveTrust;
-use paxos_ssh_protocol::transport::pki::trust_bundle::Bundle;
-use paxos_ssh_protocol::transport::server::session::ExecSession;
-use paxos_ssh_protocol::transport::server::{
-    LinkDown, PeerEvents, Server, ServerOptions, Sessions,
-};
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::transport::{Lane, LocalNode, client};
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage};
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::certify::{PrivateKey, PublicKey, Validity};
+use paxos_ssh_interface::transport::pki::identity::{NodeKeys, PeerExpiry, Trust};
+use paxos_ssh_interface::transport::pki::live::LiveTrust;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_server::network::counters::Counters;
+use paxos_ssh_server::network::peers::{PeerAddress, Peers, PeersOptions};
+use paxos_ssh_server::network::server::session::ExecSession;
+use paxos_ssh_server::network::server::{LinkDown, PeerEvents, Server, ServerOptions, Sessions};
+use paxos_ssh_server::network::{Lane, LocalNode};
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

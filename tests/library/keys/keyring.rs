@@ -8,11 +8,11 @@
 
 use super::node_files::{HOUR, NodeFiles};
 use Status::{Healthy, WithProblem};
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh_protocol::transport::pki::bundle::{Ca, CaRole, CaStage, Replay};
-use paxos_ssh_protocol::transport::pki::keyring::{Keyring, ReloadError};
-use paxos_ssh_protocol::transport::pki::trust_bundle::{Bundle, Revocation};
-use paxos_ssh_protocol::transport::pki::{certify, identity};
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId};
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage, Replay};
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::{certify, identity};
+use paxos_ssh_server::network::keyring::{Keyring, ReloadError};
 use std::collections::BTreeMap;
 use std::fs;
 use std::time::SystemTime;

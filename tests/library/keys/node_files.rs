@@ -1,13 +1,13 @@
 //! A fixture that writes the key files of one node: its certificates, the cluster's root public
 //! key, and the trust bundle, a signed list of CAs and revocations.
 
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId};
-use paxos_ssh_protocol::transport::pki::bundle::{Ca, CaRole, CaStage};
-use paxos_ssh_protocol::transport::pki::certify::{PrivateKey, Validity};
-use paxos_ssh_protocol::transport::pki::keyring::{KEPT, Keyring};
-use paxos_ssh_protocol::transport::pki::no_follow::Confined;
-use paxos_ssh_protocol::transport::pki::trust_bundle::{Bundle, Revocation};
-use paxos_ssh_protocol::transport::pki::{certify, identity, node_key};
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId};
+use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage};
+use paxos_ssh_interface::transport::pki::certify::{PrivateKey, Validity};
+use paxos_ssh_interface::transport::pki::no_follow::Confined;
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::{certify, identity, node_key};
+use paxos_ssh_server::network::keyring::{KEPT, Keyring};
 use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};

@@ -8,7 +8,7 @@ use paxos_ssh_controller::apply::kubernetes::{manifests, secret_for, yaml};
 use paxos_ssh_controller::desired::Topology;
 use paxos_ssh_controller::keys::issuer::Issuer;
 use paxos_ssh_controller::keys::signers::nobody as no_passphrase_prompt;
-use paxos_ssh_protocol::transport::pki::certify::PersonGrant;
+use paxos_ssh_interface::transport::pki::certify::PersonGrant;
 use serde_json::json;
 use std::time::{Duration, SystemTime};
 

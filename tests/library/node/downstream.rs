@@ -9,21 +9,21 @@ use crate::driver_fixture::{
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::outcome_code;
-use paxos_ssh_protocol::internal::wire::encode_command;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, ProposerId, VoterGeneration};
-use paxos_ssh_protocol::paxos::configuration::Roles;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::sessions::SESSION_TTL;
-use paxos_ssh_protocol::transport::pki::identity::node_principal;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::store_call::{
+use paxos_ssh_core::internal::outcome_code;
+use paxos_ssh_core::paxos::ballot::{NodeId, ProposerId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::Roles;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::sessions::SESSION_TTL;
+use paxos_ssh_interface::transport::pki::identity::node_principal;
+use paxos_ssh_server::disk::log::memory::MemoryDisk;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::store_call::{
     Found, LISTED_MAX, Query, StoreAnswer, StoreCall,
 };
-use paxos_ssh_server::disk::log::memory::MemoryDisk;
+use paxos_ssh_server::internal::node::encode_command;
 use paxos_ssh_server::node::driver::Driver;
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::{TICK, World};

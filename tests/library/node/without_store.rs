@@ -9,17 +9,17 @@ use crate::driver_fixture::{
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::outcome_code;
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::internal::outcome_code;
+use paxos_ssh_core::paxos::ballot::{
     Ballot, Incarnation, NodeId, ProposalNumber, ProposerId, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::configuration::{ConfigurationNumber, Roles};
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use paxos_ssh_core::paxos::configuration::{ConfigurationNumber, Roles};
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use paxos_ssh_server::node::driver::Driver;
 use paxos_ssh_server::node::observe::status::Health;
 use paxos_ssh_server::node::state::events::{Event, Lookup};

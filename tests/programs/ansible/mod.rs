@@ -9,7 +9,7 @@ mod sources;
 use paxos_ssh_controller::desired::files::gather;
 use paxos_ssh_controller::desired::groups;
 use paxos_ssh_controller::desired::groups::Host;
-use paxos_ssh_protocol::files::yaml::{Form, Value};
+use paxos_ssh_interface::files::yaml::{Form, Value};
 use random_inventory::RandomInventory;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,9 +7,9 @@
 use crate::fixtures::commands::{
     exit_code, paxos, run_with_input, send_signal, text, wait_for_exit,
 };
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
 use paxos_ssh_server::api::local;
 use paxos_ssh_server::api::local::LocalSocket;
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use rustix::process::Signal;
 use std::fs;
 use std::io::{Read, Write};

@@ -7,7 +7,7 @@
 use crate::fixtures::commands::{exit_code, paxos, run_with_input, text};
 use crate::fixtures::keys::SshAgent;
 use crate::fixtures::ssh_nodes::SshNodes;
-use paxos_ssh_protocol::transport::pki::certify::{new_key, write_private_key};
+use paxos_ssh_interface::transport::pki::certify::{new_key, write_private_key};
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

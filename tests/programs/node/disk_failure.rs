@@ -1,13 +1,13 @@
 //! Tests that the process aborts immediately, without retrying, when a write or sync of the Paxos
 //! log fails. The abort would also stop the other tests, so the log runs in a child process.
 
-use paxos_ssh_protocol::paxos::ballot::Ballot;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::telemetry::metrics::LogMetrics;
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_core::paxos::ballot::Ballot;
+use paxos_ssh_core::paxos::record::Record;
 use paxos_ssh_server::disk::files::{Handle, Kernel};
 use paxos_ssh_server::disk::log::open_with;
 use paxos_ssh_server::disk::{Log, LogEvent};
+use paxos_ssh_server::telemetry::metrics::LogMetrics;
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;

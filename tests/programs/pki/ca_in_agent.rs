@@ -7,7 +7,7 @@
 use crate::fixtures::keys::SshAgent;
 use crate::pki::fixtures::keys_directory::{BAD_SETTINGS, DENIED, KeysDirectory};
 use paxos_ssh_controller::keys::ClusterKeys;
-use paxos_ssh_protocol::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::ffi::OsStrExt;

@@ -5,7 +5,7 @@ use crate::fixtures::keys::SshAgent;
 use crate::pki::fixtures::keys_directory::{
     BAD_SETTINGS, KeysDirectory, PASSPHRASE, askpass_environment,
 };
-use paxos_ssh_protocol::transport::pki::certify::{load_key_file, print as fingerprint};
+use paxos_ssh_interface::transport::pki::certify::{load_key_file, print as fingerprint};
 use std::fs;
 use std::process::Command;
 use support::run;

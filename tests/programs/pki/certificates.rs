@@ -6,13 +6,13 @@
 use crate::pki::fixtures::cas::{
     HOUR, TestCas, USER_SERIAL, grant, localhost, new_key, now, refusal, ssh_keygen, validity,
 };
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::pki::certify;
-use paxos_ssh_protocol::transport::pki::certify::{PersonGrant, Validity};
-use paxos_ssh_protocol::transport::pki::identity::{
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::certify::{PersonGrant, Validity};
+use paxos_ssh_interface::transport::pki::identity::{
     ListedKey, PeerExpiry, Principal, Refusal, Trust,
 };
-use paxos_ssh_protocol::transport::pki::trust_bundle::Revocation;
+use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
 use russh::keys::ssh_key::EcdsaCurve;
 use russh::keys::ssh_key::certificate::{Builder, CertType};
 use russh::keys::{Algorithm, Certificate, PrivateKey, PublicKey};

@@ -1,12 +1,12 @@
 //! Tests how a node loads its key, its certificates and the trust bundle from its keys directory.
 
 use crate::pki::fixtures::cas::{HOUR, TestCas, localhost, new_key, now, validity};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::pki::identity::{
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::identity::{
     NodeKeys, PeerExpiry, Principal, Refusal, Trust, TrustError,
 };
-use paxos_ssh_protocol::transport::pki::no_follow::Confined;
-use paxos_ssh_protocol::transport::pki::{certify, identity, node_key};
+use paxos_ssh_interface::transport::pki::no_follow::Confined;
+use paxos_ssh_interface::transport::pki::{certify, identity, node_key};
 use russh::keys::PublicKey;
 use std::collections::BTreeMap;
 use std::fs;

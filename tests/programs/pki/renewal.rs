@@ -2,10 +2,10 @@
 //! the Kubernetes job.
 
 use crate::fixtures::commands::ONE_NODE_INVENTORY;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::pki::certify;
-use paxos_ssh_protocol::transport::pki::certify::{PublicKey, Validity, certificate_line};
-use paxos_ssh_protocol::transport::pki::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::certify::{PublicKey, Validity, certificate_line};
+use paxos_ssh_interface::transport::pki::identity::{HOST_CERTIFICATE, PEER_CERTIFICATE};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::fs;

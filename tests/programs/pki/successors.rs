@@ -6,9 +6,9 @@ use crate::pki::fixtures::keys_directory::{
     BAD_SETTINGS, KeysDirectory, PASSPHRASE, askpass_environment,
 };
 use paxos_ssh_controller::keys::ClusterKeys;
-use paxos_ssh_protocol::transport::pki::bundle::CaRole;
-use paxos_ssh_protocol::transport::pki::certify::{self, load_key_file, load_private_key};
-use paxos_ssh_protocol::transport::pki::trust_bundle::Revocation;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, load_key_file, load_private_key};
+use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
 use std::fs;
 use std::process::Command;
 use support::run;

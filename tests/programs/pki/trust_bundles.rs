@@ -4,12 +4,12 @@
 use crate::pki::fixtures::cas::{
     HOST_SERIAL, TestCas, USER_SERIAL, localhost, new_key, now, refusal, ssh_keygen,
 };
-use paxos_ssh_protocol::transport::pki::bundle::{
+use paxos_ssh_interface::transport::pki::bundle::{
     BundleError, Ca, CaRole, CaStage, NAMESPACE, fingerprint,
 };
-use paxos_ssh_protocol::transport::pki::certify;
-use paxos_ssh_protocol::transport::pki::identity::{ListedKey, Refusal, Trust};
-use paxos_ssh_protocol::transport::pki::trust_bundle::{Bundle, Revocation};
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::identity::{ListedKey, Refusal, Trust};
+use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use russh::keys::ssh_key::LineEnding;
 use std::fs;
 use std::process::Command;

@@ -5,7 +5,7 @@ use crate::fixtures::commands::{exit_code, text};
 use crate::fixtures::ssh_nodes::SshNodes;
 use paxos_ssh_client::cluster::Opens;
 use paxos_ssh_client::ssh_config::SshConfig;
-use paxos_ssh_protocol::transport::pki::certify::{certificate_line, public_line};
+use paxos_ssh_interface::transport::pki::certify::{certificate_line, public_line};
 use russh::keys::PublicKey;
 use std::fs;
 use std::path::PathBuf;

@@ -4,12 +4,12 @@ use crate::fixtures::wait::spin_until;
 use crate::transport::fixtures::commands::print_and_exit;
 use crate::transport::fixtures::node::{TestNode, start_linked_pair};
 use crate::transport::fixtures::pki::{TestPki, new_key};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::client;
-use paxos_ssh_protocol::transport::client::{ClientIdentity, DialError};
-use paxos_ssh_protocol::transport::peers::PeerAddress;
-use paxos_ssh_protocol::transport::pki::identity::PeerExpiry;
-use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::client;
+use paxos_ssh_interface::transport::client::{ClientIdentity, DialError};
+use paxos_ssh_interface::transport::pki::identity::PeerExpiry;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_server::network::peers::PeerAddress;
 use std::sync::Arc;
 
 #[tokio::test]

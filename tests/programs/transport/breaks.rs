@@ -3,9 +3,9 @@
 use crate::fixtures::wait::wait_for;
 use crate::transport::fixtures::node::{LINKS_PER_PEER, TestNode, without_timeouts};
 use crate::transport::fixtures::pki::TestPki;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::peers::PeerAddress;
-use paxos_ssh_protocol::transport::pki::trust_bundle::Revocation;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
+use paxos_ssh_server::network::peers::PeerAddress;
 use russh::keys::HashAlg;
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,15 +15,15 @@ use crate::transport::fixtures::node::{
 use crate::transport::fixtures::peer_events::ReceivedFrame;
 use crate::transport::fixtures::pki::TestPki;
 use bytes::{Bytes, BytesMut};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::transport::client::{ChannelEvent, ExecChannel};
-use paxos_ssh_protocol::transport::peers::PeerAddress;
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::wire::frame::{FrameDecoder, FrameKind, put_frame};
-use paxos_ssh_protocol::wire::peer::call_back::{
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::client::{ChannelEvent, ExecChannel};
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::frame::{FrameDecoder, FrameKind, put_frame};
+use paxos_ssh_server::formats::peer::call_back::{
     LINE_BYTES, Offer, Ticket, decode_offer, encode_offer,
 };
+use paxos_ssh_server::network::Lane;
+use paxos_ssh_server::network::peers::PeerAddress;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -5,12 +5,12 @@ use crate::fixtures::wait::wait_for;
 use crate::transport::fixtures::node::{TestNode, open_link_as_node3, start_linked_pair};
 use crate::transport::fixtures::pki::TestPki;
 use bytes::{Bytes, BytesMut};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::transport::client::ChannelEvent;
-use paxos_ssh_protocol::transport::peers::gossip::GOSSIP_SUBSYSTEM;
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::wire::frame::{FrameKind, put_frame};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::client::ChannelEvent;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::frame::{FrameKind, put_frame};
+use paxos_ssh_server::network::Lane;
+use paxos_ssh_server::network::peers::gossip::GOSSIP_SUBSYSTEM;
 use std::time::{Duration, Instant};
 use support::time_limits;
 

@@ -5,8 +5,8 @@ use crate::transport::fixtures::commands::{RUN_UNTIL_CANCELLED, print_and_exit, 
 use crate::transport::fixtures::node::TestNode;
 use crate::transport::fixtures::pki::TestPki;
 use crate::transport::fixtures::ssh_client::{SSH_ERROR, SshClient, SshOutput};
-use paxos_ssh_protocol::transport::client::DialError;
-use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_interface::transport::client::DialError;
+use paxos_ssh_interface::transport::settings::Settings;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -9,9 +9,9 @@ use crate::transport::fixtures::commands::{
 };
 use crate::transport::fixtures::pki::new_key;
 use crate::transport::fixtures::ssh_client::{SSH_ERROR, SshClient, SshOutput, write_key};
-use paxos_ssh_protocol::transport::client::credentials::load_identity;
-use paxos_ssh_protocol::transport::client::{ClientIdentity, DialError};
-use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_interface::transport::client::credentials::load_identity;
+use paxos_ssh_interface::transport::client::{ClientIdentity, DialError};
+use paxos_ssh_interface::transport::settings::Settings;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;

@@ -9,12 +9,12 @@ use crate::transport::fixtures::node::{
 use crate::transport::fixtures::peer_events::ReceivedFrame;
 use crate::transport::fixtures::pki::TestPki;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::transport::client::ChannelEvent;
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::wire::frame;
-use paxos_ssh_protocol::wire::frame::{FrameKind, Hello};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::client::ChannelEvent;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_interface::wire::frame;
+use paxos_ssh_interface::wire::frame::{FrameKind, Hello};
+use paxos_ssh_server::network::Lane;
 use std::time::{Duration, Instant};
 use support::time_limits;
 

@@ -10,15 +10,16 @@ use crate::transport::fixtures::node::{
 };
 use crate::transport::fixtures::pki::{SERIAL, TestPki, key_id, new_key};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::client::{
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::client;
+use paxos_ssh_interface::transport::client::{
     ChannelEvent, ClientIdentity, Connection, DialError, ExecChannel,
 };
-use paxos_ssh_protocol::transport::pki::bundle::CaRole;
-use paxos_ssh_protocol::transport::pki::rights::Rights;
-use paxos_ssh_protocol::transport::pki::trust_bundle::Revocation;
-use paxos_ssh_protocol::transport::settings::Settings;
-use paxos_ssh_protocol::transport::{Lane, client};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_server::network::Lane;
 use russh::keys::PrivateKey;
 use std::time::{Duration, Instant};
 use support::time_limits;

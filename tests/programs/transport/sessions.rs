@@ -9,11 +9,11 @@ use crate::transport::fixtures::commands::{
 use crate::transport::fixtures::node::TestNode;
 use crate::transport::fixtures::pki::TestPki;
 use bytes::Bytes;
-use paxos_ssh_protocol::transport::client::Connection;
-use paxos_ssh_protocol::transport::pki::identity::Principal;
-use paxos_ssh_protocol::transport::server::session::OutputEvent::{Exit, Stdout};
-use paxos_ssh_protocol::transport::server::session::{ExecRequest, ExecSession};
-use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_interface::transport::client::Connection;
+use paxos_ssh_interface::transport::pki::identity::Principal;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_server::network::server::session::OutputEvent::{Exit, Stdout};
+use paxos_ssh_server::network::server::session::{ExecRequest, ExecSession};
 use std::sync::Arc;
 
 /// Starts a node with default settings, and logs in to it as alice.

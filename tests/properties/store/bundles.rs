@@ -6,10 +6,10 @@
 
 use super::{Fixture, from_alice};
 use bytes::Bytes;
-use paxos_ssh_protocol::store::bundles::{
+use paxos_ssh_core::store::bundles::{
     BUNDLES_MAX, BUNDLES_VERSION, FEW_BUNDLES_VERSION, RECENT_BUNDLES,
 };
-use paxos_ssh_protocol::store::operation::{Command, Operation};
+use paxos_ssh_core::store::operation::{Command, Operation};
 use proptest::prelude::*;
 
 #[test]

@@ -1,9 +1,9 @@
 //! Pins the store's digest, a hash of all changes to its rows, for fixed sequences of commands.
 
 use super::{Fixture, delete_if, from_alice, put, put_if};
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::sessions::SESSION_TTL;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::sessions::SESSION_TTL;
 
 /// Guards against accidental changes to the digest or the row format. Nodes of different versions
 /// compare digests and exchange rows in snapshots.

@@ -5,14 +5,14 @@
 //! in place and an engine that commits one batch per slot.
 
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::engine::{Batch, Engine, ReadEngine, Space};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::sessions::{REQUEST_IDS_MAX, SESSION_TTL, SESSIONS_MAX};
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::engine::{Batch, Engine, ReadEngine, Space};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::sessions::{REQUEST_IDS_MAX, SESSION_TTL, SESSIONS_MAX};
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::ops::Bound;
 

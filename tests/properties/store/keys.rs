@@ -1,11 +1,11 @@
 //! Tests the basic operations on keys: revisions, conditional writes, lists and read-only views.
 
 use super::{Fixture, delete_if, from_alice, put, put_if, written};
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::{KeyValue, Store};
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::{KeyValue, Store};
 use paxos_ssh_server::disk::engine::MemoryEngine;
 
 #[test]

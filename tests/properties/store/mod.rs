@@ -9,12 +9,12 @@ mod model;
 mod request_ids;
 mod sessions;
 
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::paxos::ballot::ClusterTime;
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::{KeyValue, Store};
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::ClusterTime;
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::{KeyValue, Store};
 use paxos_ssh_server::disk::engine::MemoryEngine;
 
 /// A store and a clock. Each command is applied in the next slot, with `now` as its timestamp.

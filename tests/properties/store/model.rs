@@ -3,15 +3,15 @@
 
 use super::{command, delete_if, open_command, put_if};
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::paxos::ballot::ClusterTime;
-use paxos_ssh_protocol::store::command::{Condition, SESSION_WINDOW, SessionId};
-use paxos_ssh_protocol::store::engine::{ReadEngine, Space};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::request::Request;
-use paxos_ssh_protocol::store::sessions::SESSION_TTL;
-use paxos_ssh_protocol::store::{KeyValue, Store, has_layout};
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::ClusterTime;
+use paxos_ssh_core::store::command::{Condition, SESSION_WINDOW, SessionId};
+use paxos_ssh_core::store::engine::{ReadEngine, Space};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::sessions::SESSION_TTL;
+use paxos_ssh_core::store::{KeyValue, Store, has_layout};
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use proptest::collection::vec;
 use proptest::option;

@@ -7,13 +7,13 @@
 
 use super::{Fixture, delete_if, from_alice, put, put_if, written};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::command::{Condition, SESSION_WINDOW, SessionId};
-use paxos_ssh_protocol::store::engine::{Batch, Change, Engine, Space};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::sessions::{
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::command::{Condition, SESSION_WINDOW, SessionId};
+use paxos_ssh_core::store::engine::{Batch, Change, Engine, Space};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::sessions::{
     REQUEST_ID_KEPT_MIN, REQUEST_IDS_FULL, REQUEST_IDS_MAX, SESSION_TTL, TIMED_IDS_VERSION,
 };
 use paxos_ssh_server::disk::engine::MemoryEngine;

@@ -6,11 +6,11 @@
 //! window of `SESSION_WINDOW` numbers, starting at the first unacknowledged number.
 
 use super::{Fixture, command, delete_if, from_alice, put, put_if, written};
-use paxos_ssh_protocol::paxos::ballot::ClusterTime;
-use paxos_ssh_protocol::store::command::{Condition, SESSION_WINDOW, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::sessions::{SESSION_TTL, SESSIONS_MAX};
+use paxos_ssh_core::paxos::ballot::ClusterTime;
+use paxos_ssh_core::store::command::{Condition, SESSION_WINDOW, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::sessions::{SESSION_TTL, SESSIONS_MAX};
 
 #[test]
 fn a_duplicate_command_returns_the_original_outcome() {

@@ -9,8 +9,8 @@
 
 use super::violated;
 use bytes::Bytes;
-use paxos_ssh_protocol::wire::peer::store_call::Found;
-use paxos_ssh_protocol::wire::show::answer::Record;
+use paxos_ssh_interface::command::show::answer::Record;
+use paxos_ssh_server::formats::peer::store_call::Found;
 use paxos_ssh_server::node::driver::StoreView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -10,8 +10,8 @@
 
 use super::{EntryDigest, Machine, violated};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::message::Entry;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::Entry;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

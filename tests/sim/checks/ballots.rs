@@ -5,7 +5,7 @@
 //! disjoint sets. The paper's invariant P2c relies on each number identifying a single proposal.
 
 use super::{EntryDigest, Machine, violated};
-use paxos_ssh_protocol::paxos::ballot::{Ballot, Slot};
+use paxos_ssh_core::paxos::ballot::{Ballot, Slot};
 use std::collections::BTreeMap;
 
 /// A machine, and the number of times that a process has started on it.

@@ -11,8 +11,8 @@
 
 use super::members::Voter;
 use super::{EntryDigest, Machine, violated};
-use paxos_ssh_protocol::paxos::ballot::{Ballot, Slot};
-use paxos_ssh_protocol::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::ballot::{Ballot, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The hash of a proposed value, and the ballot that proposed it.

@@ -20,9 +20,9 @@ use super::members::Members;
 use super::{Machine, violated};
 use crate::world::CLONE_OFFSET;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::Configuration;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
 use std::collections::BTreeMap;
 
 /// The highest slots that a machine ever reached.

@@ -6,7 +6,7 @@
 //! through the same states.
 
 use super::{Machine, violated};
-use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::ballot::Slot;
 use std::collections::BTreeMap;
 
 /// The digests seen so far, and the progress of each store.

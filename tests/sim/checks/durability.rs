@@ -7,7 +7,7 @@
 
 use super::{Machine, violated};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_core::paxos::record::{LogPosition, Record, Recovered};
 use std::collections::BTreeMap;
 
 /// The checker's copy of the records that a node has appended.

@@ -14,10 +14,10 @@
 
 use super::{Machine, violated};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{Slot, VoterGeneration};
-use paxos_ssh_protocol::paxos::configuration::{Configuration, Genesis};
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
-use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_core::paxos::ballot::{Slot, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{Configuration, Genesis};
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A machine and the generation of its log.

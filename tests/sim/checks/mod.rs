@@ -62,10 +62,10 @@ pub mod validity;
 
 use crate::world::params::Params;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId};
-use paxos_ssh_protocol::paxos::effects::Note;
-use paxos_ssh_protocol::paxos::message::{Entry, Message, Payload, Statement};
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId};
+use paxos_ssh_core::paxos::effects::Note;
+use paxos_ssh_core::paxos::message::{Entry, Message, Payload, Statement};
+use paxos_ssh_core::paxos::record::{LogPosition, Record, Recovered};
 use paxos_ssh_server::node::driver::StoreView;
 use std::cell::RefCell;
 use std::hash::{BuildHasher, Hash};

@@ -15,10 +15,10 @@
 use super::members::Voter;
 use super::{EntryDigest, Machine, violated};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, Slot};
-use paxos_ssh_protocol::paxos::configuration::Configuration;
-use paxos_ssh_protocol::paxos::message::Pledge;
-use paxos_ssh_protocol::paxos::record::Recovered;
+use paxos_ssh_core::paxos::ballot::{Ballot, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::message::Pledge;
+use paxos_ssh_core::paxos::record::Recovered;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]

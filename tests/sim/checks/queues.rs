@@ -5,7 +5,7 @@
 //! included in the simulator's statistics.
 
 use super::{Machine, violated};
-use paxos_ssh_protocol::paxos::depths::Depth;
+use paxos_ssh_core::paxos::depths::Depth;
 use std::collections::BTreeMap;
 
 /// The peak length of each queue.

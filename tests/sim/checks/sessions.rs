@@ -9,7 +9,7 @@
 
 use super::violated;
 use bytes::Bytes;
-use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_server::node::driver::StoreView;
 
 /// Counts the retries that were checked.

@@ -6,8 +6,8 @@
 
 use super::{Machine, digest, violated};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
 use std::collections::BTreeMap;
 
 /// The snapshots taken so far, and the sizes of the entries between them.

@@ -6,12 +6,12 @@
 
 use super::violated;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::sessions::{REQUEST_ID_KEPT_MIN, REQUEST_IDS_MAX};
-use paxos_ssh_protocol::store::upkeep::Upkeep;
-use paxos_ssh_protocol::wire::log::marks::decode_upkeep;
+use paxos_ssh_core::codec::marks::decode_upkeep;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::sessions::{REQUEST_ID_KEPT_MIN, REQUEST_IDS_MAX};
+use paxos_ssh_core::store::upkeep::Upkeep;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::collections::{BTreeSet, VecDeque};
 

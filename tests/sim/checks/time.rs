@@ -10,10 +10,10 @@
 
 use super::{EntryDigest, Machine, violated};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
-use paxos_ssh_protocol::paxos::proposer::mark::Leadership;
-use paxos_ssh_protocol::wire::log::marks::split_mark;
+use paxos_ssh_core::codec::marks::split_mark;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::proposer::mark::Leadership;
 use std::collections::HashMap;
 
 /// The tolerance for rounding, because clocks are read in whole microseconds.

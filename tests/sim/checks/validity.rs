@@ -7,13 +7,13 @@
 
 use super::{digest, violated};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::request::Request;
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
-use paxos_ssh_protocol::wire::log::command::{decode_command, refuses_request_id};
-use paxos_ssh_protocol::wire::log::marks::{decode_upkeep, renewed_leases, split_mark};
+use paxos_ssh_core::codec::command::{decode_command, refuses_request_id};
+use paxos_ssh_core::codec::marks::{decode_upkeep, renewed_leases, split_mark};
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use std::collections::{BTreeSet, HashSet};
 
 /// The operations that clients have requested.

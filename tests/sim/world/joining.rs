@@ -3,8 +3,8 @@
 //! learner, and then gives it all roles.
 
 use crate::world::{Action, World};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
 
 /// The range of intervals between the operator's steps. A step that was rejected or lost is
 /// retried.

@@ -53,14 +53,14 @@ use crate::world::params::Params;
 use crate::world::requests::Pending;
 use crate::world::tcp::Tcp;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
-use paxos_ssh_protocol::paxos::configuration::{
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
 };
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::wire::show::event::Columns;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_interface::command::show::event::Columns;
 use paxos_ssh_server::node::state::events::Event;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};

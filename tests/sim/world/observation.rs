@@ -4,7 +4,7 @@
 use crate::checks::conduct::{Input, Observed};
 use crate::checks::{Machine, violated};
 use crate::world::World;
-use paxos_ssh_protocol::paxos::effects::Note;
+use paxos_ssh_core::paxos::effects::Note;
 use paxos_ssh_server::node::observe::recorder::Recalled;
 use paxos_ssh_server::node::rollback::comparison::Standing;
 use paxos_ssh_server::node::state::events::{Event, Recall};

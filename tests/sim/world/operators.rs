@@ -6,10 +6,10 @@ use crate::world::node::SimNode;
 use crate::world::params::MemberChanges;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::operation::Operation;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::operation::Operation;
 use paxos_ssh_server::node::state::events::{ChangeMembers, Event};
 use std::time::Duration;
 

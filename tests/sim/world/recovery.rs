@@ -6,8 +6,8 @@ use crate::checks::Machine;
 use crate::world::node::SimNode;
 use crate::world::params::MemberChanges;
 use crate::world::{CLONE_OFFSET, World};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::Configuration;
 use std::time::Duration;
 
 /// The base deadline for recovery after healing. It is several times the longest backoff.

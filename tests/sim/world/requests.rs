@@ -4,10 +4,10 @@
 use crate::checks::Machine;
 use crate::world::World;
 use bytes::Bytes;
-use paxos_ssh_protocol::store::command::{Condition, VALUE_BYTES_MAX};
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_core::store::command::{Condition, VALUE_BYTES_MAX};
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::Request;
 use paxos_ssh_server::internal::node::caller;
 use paxos_ssh_server::node::state::caller::Caller;
 use paxos_ssh_server::node::state::events::{

@@ -8,8 +8,8 @@
 use crate::checks::{Machine, violated};
 use crate::world::requests::{Pending, TIMEOUT, put};
 use crate::world::{Action, World};
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::configuration::Member;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::configuration::Member;
 use paxos_ssh_server::node::rollback::comparison::Standing;
 use paxos_ssh_server::node::state::events::{Event, Read};
 use std::time::Duration;

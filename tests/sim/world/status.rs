@@ -7,8 +7,8 @@
 use crate::checks::Machine;
 use crate::world::World;
 use crate::world::node::SimNode;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::Roles;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Roles;
 use paxos_ssh_server::node::observe::node_status::NodeStatus;
 use paxos_ssh_server::node::observe::report::Identity;
 use std::time::Duration;

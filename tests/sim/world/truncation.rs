@@ -7,7 +7,7 @@ use crate::world::World;
 use crate::world::node::snapshots::snapshot_slot;
 use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_core::paxos::record::Record;
 use std::path::Path;
 use std::time::Duration;
 

@@ -11,10 +11,10 @@ use crate::keys::files::{list, write_text};
 use crate::keys::issued::Target;
 use crate::keys::{ClusterKeys, DAY, KeysError, OPERATOR};
 use crate::plan::access::Change;
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::PersonGrant;
-use crate::transport::pki::rights::Rights;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::PersonGrant;
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::wire::error::Failure;
 use std::fs;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -33,7 +33,7 @@ fn permissions_file(cluster: &Cluster, name: &str) -> PathBuf {
 }
 
 /// Returns the change from the recorded permissions of `name` to `after`, if they differ.
-pub(crate) fn change_of(cluster: &Cluster, name: &str, after: Option<String>) -> Option<Change> {
+pub fn change_of(cluster: &Cluster, name: &str, after: Option<String>) -> Option<Change> {
     let before = fs::read_to_string(permissions_file(cluster, name)).ok();
     (before != after).then(|| Change { who: format!("application {name}"), before, after })
 }
@@ -42,7 +42,7 @@ pub(crate) fn change_of(cluster: &Cluster, name: &str, after: Option<String>) ->
 ///
 /// An empty list removes nothing. The chart always lists at least its test application, but its
 /// hooks and operators run `k8s reconcile --prune` without any list.
-pub(crate) fn removed(cluster: &Cluster, listed: &[Application]) -> Result<Vec<String>, Failure> {
+pub fn removed(cluster: &Cluster, listed: &[Application]) -> Result<Vec<String>, Failure> {
     if listed.is_empty() {
         return Ok(Vec::new());
     }
@@ -76,7 +76,7 @@ fn exceeds(keys: &ClusterKeys, grant: &PersonGrant) -> bool {
 }
 
 /// Revokes a removed application. Its key is revoked too, because it remains in the Secret.
-pub(crate) fn revoke(
+pub fn revoke(
     cluster: &Cluster,
     name: &str,
     confirm: Confirm<'_>,
@@ -101,9 +101,9 @@ pub(crate) fn revoke(
 
 /// An application whose certificate is delivered in a Kubernetes Secret.
 #[derive(Clone)]
-pub(crate) struct Application {
-    pub(crate) secret: ApplicationSecret,
-    pub(crate) permissions: Rights,
+pub struct Application {
+    pub secret: ApplicationSecret,
+    pub permissions: Rights,
     /// The permissions as written on the command line.
     spec: String,
 }
@@ -129,7 +129,7 @@ impl FromStr for Application {
 
 impl Application {
     /// Returns the change that [`Application::ensure`] would make to the application's permissions.
-    pub(crate) fn change(&self, cluster: &Cluster) -> Option<Change> {
+    pub fn change(&self, cluster: &Cluster) -> Option<Change> {
         change_of(cluster, &self.secret.application, Some(self.spec.clone()))
     }
 
@@ -140,7 +140,7 @@ impl Application {
     /// An unchanged certificate is not replaced even if it has been revoked. Otherwise an
     /// unattended run would undo an operator's revocation. But a valid certificate that allows more
     /// than the chart's values, such as one from `keys issue`, is narrowed.
-    pub(crate) fn ensure(&self, cluster: &Cluster, confirm: Confirm<'_>) -> Result<(), Failure> {
+    pub fn ensure(&self, cluster: &Cluster, confirm: Confirm<'_>) -> Result<(), Failure> {
         let name = &self.secret.application;
         let grant = PersonGrant {
             name: name.clone(),
@@ -185,9 +185,9 @@ impl Application {
 mod tests {
     use super::*;
     use crate::apply::rotation::test_cluster::{TestCluster, file, silent};
-    use crate::transport::pki::certify::Certificate;
-    use crate::transport::pki::identity;
-    use crate::transport::pki::trust_bundle::Bundle;
+    use paxos_ssh_interface::transport::pki::certify::Certificate;
+    use paxos_ssh_interface::transport::pki::identity;
+    use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 
     fn application(name: &str, permissions: &str) -> Application {
         format!("{name}={name}-paxos={permissions}").parse().unwrap()

@@ -18,9 +18,9 @@ use crate::facts::state::STATE;
 use crate::host::remove::remove_known;
 use crate::host::{Halt, NodePaths};
 use crate::keys::{self, KeysError, supplied};
-use crate::transport::pki::identity;
-use crate::transport::pki::no_follow::Confined;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::no_follow::Confined;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -35,21 +35,21 @@ fn default_folder<'a>(node: &'a NodeSpec, cluster: &str) -> Option<&'a Path> {
 }
 
 /// What `destroy` did not remove.
-pub(crate) struct NotRemoved {
+pub struct NotRemoved {
     /// Files that neither a node nor `paxos-ctl` created.
-    pub(crate) files: Vec<PathBuf>,
+    pub files: Vec<PathBuf>,
     /// A description of each node that was left in place because the inventory does not give its
     /// location. A former member is an example.
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
     /// Why sidecars were not removed.
-    pub(crate) sidecars: Vec<Failure>,
+    pub sidecars: Vec<Failure>,
 }
 
 /// Destroys the cluster and returns what was not removed. It is safe to call this again.
 ///
 /// Fails if `confirm` does not match the cluster name, the keys directory or the inventory belongs
 /// to another cluster, a process cannot be stopped, or a file cannot be deleted.
-pub(crate) fn destroy_and_report(
+pub fn destroy_and_report(
     cluster: &Cluster,
     confirm: &str,
     on_step: StepCallback<'_>,

@@ -19,8 +19,8 @@ use crate::facts::state::{KnownMember, KnownMembers};
 use crate::facts::trust::Identity;
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
-use crate::transport::pki::identity;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use sha2::{Digest as _, Sha256};
 use std::collections::BTreeSet;
 

@@ -15,11 +15,11 @@ use crate::facts::observe::membership::{Membership, newest};
 use crate::host::node_command::run_on_node;
 use crate::host::reach::run::CommandOutput;
 use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
-use crate::paxos::members::change::{MemberChange, RoleSet};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::StatusReport;
-use crate::wire::words::line::ParsedCommand;
-use crate::wire::words::request::{Format, Verb};
+use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::command::words::line::ParsedCommand;
+use paxos_ssh_interface::command::words::request::{Format, Verb};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -413,7 +413,7 @@ impl NodeManager<'_> {
 mod tests {
     use super::*;
     use crate::facts::observe::membership::MemberRoles;
-    use paxos_ssh_protocol::internal::status::sample;
+    use paxos_ssh_interface::internal::status::sample;
 
     #[test]
     fn answers_of_nodes_are_understood() {

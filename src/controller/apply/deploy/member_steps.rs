@@ -21,12 +21,12 @@ use crate::keys::KeysError;
 use crate::keys::files::write_text;
 use crate::keys::issued::Target;
 use crate::keys::nodes::NODE_KEY;
-use crate::paxos::ballot::VoterGeneration;
-use crate::paxos::members::change::{MemberChange, RoleSet};
 use crate::plan::scale::set_voters;
 use crate::plan::step::{Action, Step};
-use crate::wire::error::{Code, Failure, REPORT_DEFECT};
-use crate::wire::show::report::MemberReport;
+use paxos_ssh_core::paxos::ballot::VoterGeneration;
+use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_interface::command::show::report::MemberReport;
+use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::fs;
 use std::time::SystemTime;
 
@@ -234,7 +234,7 @@ impl Deployer<'_> {
 }
 
 /// Saves the desired number of voters in the state file.
-pub(crate) fn save_voters(cluster: &Cluster, voters: usize) -> Result<(), Failure> {
+pub fn save_voters(cluster: &Cluster, voters: usize) -> Result<(), Failure> {
     // Keeps another controller from writing the state at the same time.
     let _lock = cluster.open_or_make_keys()?;
     let mut state = cluster.deployed_state()?;

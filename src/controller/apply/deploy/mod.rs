@@ -18,24 +18,24 @@
 //! * `resume` finds the remaining work of an interrupted run, and `superseded` decides whether a
 //!   later run has taken over that work.
 
-pub(crate) mod applications;
+pub mod applications;
 pub mod destroy;
 pub(crate) mod destroy_check;
 mod member_requests;
-pub(crate) mod member_steps;
+pub mod member_steps;
 pub(crate) mod moving;
-pub(crate) mod operation;
+pub mod operation;
 mod preconditions;
-pub(crate) mod raise;
-pub(crate) mod reconcile;
-pub(crate) mod replaced;
+pub mod raise;
+pub mod reconcile;
+pub mod replaced;
 pub mod restore;
-pub(crate) mod resume;
-pub(crate) mod revisions;
-pub(crate) mod sidecar_control;
+pub mod resume;
+pub mod revisions;
+pub mod sidecar_control;
 pub(crate) mod sidecars;
 mod superseded;
-pub(crate) mod upgrade;
+pub mod upgrade;
 
 use super::nodes::NodeManager;
 use super::nodes::exclusive::ClusterLock;
@@ -56,8 +56,8 @@ use crate::plan::Blocker;
 use crate::plan::access::{Access, resolve_accounts};
 use crate::plan::first_raise::first_version;
 use crate::plan::step::{Action, Plan, SidecarAction, Step};
-use crate::transport::pki::{identity, logins};
-use crate::wire::error::{Code, Failure, REPORT_DEFECT};
+use paxos_ssh_interface::transport::pki::{identity, logins};
+use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use rand::RngExt;
 use replaced::{FetchedBinary, changes_any, download_sources};
 use restore::send_backup;
@@ -93,7 +93,7 @@ pub struct Deployer<'a> {
 /// Fails without changing anything if another controller has locked the hosts, or has changed them
 /// since the facts were gathered. A failed step aborts the run if later steps depend on it. Other
 /// failures are reported at the end.
-pub(crate) fn apply(
+pub fn apply(
     cluster: &Cluster,
     what: &str,
     plan: &Plan,
@@ -152,7 +152,7 @@ fn stale_plan_error() -> Failure {
 }
 
 /// Merges several failures into a single failure that has the code of the first.
-pub(crate) fn merge_failures(failures: Vec<Failure>) -> Option<Failure> {
+pub fn merge_failures(failures: Vec<Failure>) -> Option<Failure> {
     let code = failures.first()?.code;
     let join =
         |part: fn(&Failure) -> &str| failures.iter().map(part).collect::<Vec<_>>().join("\n");

@@ -18,10 +18,10 @@ use crate::facts::observe::faults::has_quorum;
 use crate::host::error::HostError;
 use crate::host::wait::{becomes_true, in_parallel};
 use crate::host::{NodePaths, in_keys};
-use crate::paxos::members::change::MemberChange;
 use crate::plan::step::{Action, Step};
-use crate::transport::peers::routes::ADDRESSES;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::members::change::MemberChange;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_server::network::peers::routes::ADDRESSES;
 use std::time::Duration;
 
 /// How long to wait for running nodes to connect to each other and elect a leader. It is long

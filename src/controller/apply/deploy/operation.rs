@@ -9,7 +9,7 @@
 use super::revisions::{from_args, to_arg};
 use crate::facts::journal::Run;
 use crate::plan::MemberOptions;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::PathBuf;
 
 /// The hint for a run that cannot be resumed.
@@ -17,15 +17,15 @@ pub(super) const REPEAT_HINT: &str = "run the same command again";
 
 /// Selects the hosts to deploy to, and the members to remove or replace.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct DeployOptions {
+pub struct DeployOptions {
     /// A pattern of node and group names.
-    pub(crate) limit: Option<String>,
-    pub(crate) members: MemberOptions,
+    pub limit: Option<String>,
+    pub members: MemberOptions,
 }
 
 /// A multi-step change to a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Operation {
+pub enum Operation {
     Deploy(DeployOptions),
     /// Upgrades the nodes. `binary` is the path of the new binary. `program` is the
     /// [name](crate::host::program::Program::name) of that build, such as `0.1.0-ab`.
@@ -62,7 +62,7 @@ impl Operation {
 
     /// Returns the operation's name. The name is written to the journal, and to the lock that the
     /// operation takes on each host.
-    pub(crate) fn verb(&self) -> &'static str {
+    pub fn verb(&self) -> &'static str {
         match self {
             Operation::Deploy(_) => "deploy",
             Operation::Upgrade { .. } => "upgrade",
@@ -76,7 +76,7 @@ impl Operation {
     }
 
     /// Returns the arguments to store in the journal.
-    pub(crate) fn args(&self) -> Vec<String> {
+    pub fn args(&self) -> Vec<String> {
         let text = |path: &PathBuf| path.to_string_lossy().into_owned();
         match self {
             Operation::Deploy(options) => options.args(),

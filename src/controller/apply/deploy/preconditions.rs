@@ -24,7 +24,7 @@ use crate::host::sidecar::call::SidecarState;
 use crate::host::sidecar::paths::CERTIFICATE;
 use crate::host::wait::in_parallel;
 use crate::plan::step::{Action, SidecarAction, Step};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 
 impl Deployer<'_> {

@@ -17,8 +17,8 @@ use crate::facts::observe::membership::Membership;
 use crate::facts::old_releases::must_be_supported;
 use crate::host::wait::{in_parallel, poll_unless_stopped};
 use crate::host::{NodePaths, Wanted, names};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
 
 /// Returns the cluster version, and a flag that is true if all nodes respond and none supports a
 /// newer version.
-pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
+pub fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
     let responses = NodeManager::of(cluster)?.query_all();
     must_be_supported(responses.values().flatten())?;
     let version = cluster_version(&responses)?;
@@ -99,7 +99,7 @@ pub(crate) fn version(cluster: &Cluster) -> Result<(u16, bool), Failure> {
 /// Fails if another `paxos-ctl` process has locked the hosts, or if no leader accepts the request.
 /// Also fails if any member is missing from the inventory, does not respond, or does not support
 /// `next`.
-pub(crate) fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
+pub fn raise_version(cluster: &Cluster, next: u16) -> Result<(), Failure> {
     let _exclusive = ClusterLock::of_all(cluster, "raise the cluster version")?;
     NodeManager::of(cluster)?.raise(next)?;
     let mut state = cluster.deployed_state()?;

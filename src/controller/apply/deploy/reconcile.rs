@@ -2,14 +2,14 @@
 //! present.
 
 use super::operation::DeployOptions;
-use crate::advice::rounded;
 use crate::apply::kubernetes::apply::why_not_running;
 use crate::apply::kubernetes::workload::Workload;
 use crate::facts::cluster::Cluster;
 use crate::facts::placement::host_records::recorded_nodes;
 use crate::host::wait::poll_until;
 use crate::plan::MemberOptions;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// Timeout for the pods to start. Kubernetes may have to boot a machine and pull the image first.
@@ -19,10 +19,7 @@ const PODS_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits until a command can be run in every pod, reporting progress through `on_step`.
-pub(crate) fn wait_for_pods(
-    cluster: &Cluster,
-    on_step: &mut dyn FnMut(&str),
-) -> Result<(), Failure> {
+pub fn wait_for_pods(cluster: &Cluster, on_step: &mut dyn FnMut(&str)) -> Result<(), Failure> {
     let mut waiting = Workload::of(&cluster.topology)?.nodes;
     let mut last = String::new();
     let poll = || -> Result<Option<()>, Failure> {
@@ -49,7 +46,7 @@ pub(crate) fn wait_for_pods(
 }
 
 /// Returns the deployment options. With `prune`, members missing from the inventory are removed.
-pub(crate) fn options(
+pub fn options(
     cluster: &Cluster,
     replace: &[String],
     prune: bool,

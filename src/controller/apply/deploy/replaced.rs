@@ -12,7 +12,7 @@ use crate::host::found::FileState;
 use crate::host::program::{PROGRAMS, Program};
 use crate::host::wait::in_parallel;
 use crate::host::{Layout, NodePaths, Wanted, release};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
@@ -38,12 +38,12 @@ fn changing<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
 }
 
 /// Returns whether the binary of any node in `names` will be replaced.
-pub(crate) fn changes_any(cluster: &Cluster, facts: &Facts, names: &[String]) -> bool {
+pub fn changes_any(cluster: &Cluster, facts: &Facts, names: &[String]) -> bool {
     changing(cluster, facts).iter().any(|(node, _)| names.contains(&node.name))
 }
 
 /// Describes the change of binary for the plan output. Returns `None` if no binary changes.
-pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<String> {
+pub fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<String> {
     let state = facts.state.as_ref()?;
     let nodes = changing(cluster, facts);
     let new = Program::of(&cluster.executable(Some(state), nodes.first()?.0)).ok()?.name();
@@ -58,7 +58,7 @@ pub(crate) fn change_of_program(cluster: &Cluster, facts: &Facts) -> Option<Stri
 }
 
 /// Describes the hosts that keep a binary other than the desired one, if there are any.
-pub(crate) fn kept_programs(facts: &Facts) -> Option<String> {
+pub fn kept_programs(facts: &Facts) -> Option<String> {
     let mut hosts = Vec::new();
     for (name, found) in facts.nodes.iter().filter(|(_, found)| found.keeps_binary) {
         hosts.extend(found.other_binary.as_ref().map(|it| format!("{name} ({})", it.version)));

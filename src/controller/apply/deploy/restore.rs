@@ -9,13 +9,13 @@
 
 use super::destroy_check::check_destroy_target;
 use crate::apply::nodes::NodeManager;
-use crate::config::{Environment, Loaded};
 use crate::desired::{Connection, NodeSpec};
 use crate::facts::cluster::Cluster;
 use crate::facts::settings_file::settings_text;
 use crate::facts::state::{Backup, ClusterState, Founder, GenesisDelivery};
 use crate::host::{NodePaths, names};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_server::config::{Environment, Loaded};
 use std::fs::File;
 use std::io::{self, Read};
 
@@ -25,7 +25,7 @@ const CHUNK_BYTES: u64 = 4 << 20;
 /// Makes the next deployment create the cluster from `backup`. This only sets a field of `cluster`,
 /// and writes nothing. Fails if the cluster exists, unless a restore of the same backup is
 /// unfinished.
-pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
+pub fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Failure> {
     if let Some(state) = cluster.state()? {
         let is_same = state.backup.as_ref().is_some_and(|before| before.holds == backup.holds);
         let is_pending = |node: &Founder| node.genesis == GenesisDelivery::Pending;
@@ -59,7 +59,7 @@ pub(crate) fn form_from(cluster: &mut Cluster, backup: Backup) -> Result<(), Fai
 /// Predicts the smallest `store_bytes_max` among the nodes that will store data. The setting's
 /// default depends on the host's memory, which is known here only for the local host. A remote node
 /// is therefore ignored unless the inventory sets its value explicitly.
-pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
+pub fn planned_limit(cluster: &Cluster) -> Option<u64> {
     let limit = |node: &NodeSpec| {
         let is_here = node.connection == Connection::Local;
         let memory = Environment::of_process().memory;
@@ -72,13 +72,13 @@ pub(crate) fn planned_limit(cluster: &Cluster) -> Option<u64> {
 }
 
 /// Returns the smallest `store_bytes_max` that the running nodes report.
-pub(crate) fn reported_limit(cluster: &Cluster) -> Option<u64> {
+pub fn reported_limit(cluster: &Cluster) -> Option<u64> {
     let responses = NodeManager::of(cluster).ok()?.query_all();
     responses.values().flatten().filter_map(|status| Some(status.store.as_ref()?.bytes_max)).min()
 }
 
 /// Returns whether the state file records a restore, finished or not.
-pub(crate) fn is_begun(cluster: &Cluster) -> Result<bool, Failure> {
+pub fn is_begun(cluster: &Cluster) -> Result<bool, Failure> {
     Ok(cluster.state()?.is_some_and(|state| state.backup.is_some()))
 }
 

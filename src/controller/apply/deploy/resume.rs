@@ -9,7 +9,6 @@ use super::operation::{DeployOptions, Operation, REPEAT_HINT};
 use super::restore::is_begun;
 use super::superseded::{Leftovers, unfinished_runs};
 use super::upgrade::previous;
-use crate::advice::Command;
 use crate::apply::nodes::restart_step;
 use crate::apply::rotation::operation::{KeyOperation, PREFIX, RENEW, epoch};
 use crate::apply::rotation::repair::REPAIR;
@@ -17,12 +16,13 @@ use crate::facts::cluster::Cluster;
 use crate::facts::journal;
 use crate::facts::journal::Run;
 use crate::plan::step::Unfinished;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::escape::one_line;
+use paxos_ssh_interface::advice::Command;
+use paxos_ssh_interface::command::show::escape::one_line;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
 /// What is left of an unfinished run.
-pub(crate) enum Remaining {
+pub enum Remaining {
     /// An operation on nodes.
     ///
     /// For a restart, the operation lists only the nodes that have not been restarted yet, so the
@@ -35,7 +35,7 @@ pub(crate) enum Remaining {
 }
 
 /// Returns the remaining work of `run`. Fails if the run cannot be resumed.
-pub(crate) fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failure> {
+pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failure> {
     if run.verb == REPAIR {
         // A repair must show its plan again, and `keys resume` would continue a paused rotation.
         let message = format!("{} cannot be resumed", describe(run));
@@ -136,7 +136,7 @@ fn with_work_left(cluster: &Cluster, runs: &[Run], left: &Leftovers) -> Vec<Run>
 }
 
 /// Identifies a run in a message.
-pub(crate) fn describe(run: &Run) -> String {
+pub fn describe(run: &Run) -> String {
     one_line(&format!("run {} ({} by {}, {})", run.id, run.verb, run.by, run.outcome))
 }
 
@@ -153,7 +153,7 @@ fn is_planned(run: &Run) -> bool {
 
 /// Returns the unfinished work of earlier runs, to be reported together with a deployment plan. An
 /// example is an interrupted key rotation, which the deployment will not complete.
-pub(crate) fn unfinished_work(cluster: &Cluster) -> Unfinished {
+pub fn unfinished_work(cluster: &Cluster) -> Unfinished {
     // Ignore errors, because an unreadable journal, key or state file must not block the deployment
     // at this point.
     let runs = journal::runs(&cluster.keys_dir).unwrap_or_default();
@@ -211,7 +211,7 @@ fn unfinished_note(cluster: &Cluster, run: &Run) -> String {
 }
 
 /// Returns a warning for each run other than `resumed` that still has work left.
-pub(crate) fn other_unfinished(cluster: &Cluster, resumed: &Run) -> Vec<String> {
+pub fn other_unfinished(cluster: &Cluster, resumed: &Run) -> Vec<String> {
     let runs = journal::runs(&cluster.keys_dir).unwrap_or_default();
     let runs = with_work_left(cluster, &runs, &leftovers(cluster).unwrap_or_default());
     let others = runs.iter().filter(|run| run.id != resumed.id);
@@ -219,7 +219,7 @@ pub(crate) fn other_unfinished(cluster: &Cluster, resumed: &Run) -> Vec<String> 
 }
 
 /// Returns the named run, or the default run if `names` is empty. Fails if the run is complete.
-pub(crate) fn run_to_resume(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
+pub fn run_to_resume(cluster: &Cluster, names: &[String]) -> Result<Run, Failure> {
     let missing = |message: String| {
         Failure::new(Code::NotFound, message, ctl_hint!("{} lists the recorded runs", "audit"))
     };

@@ -9,7 +9,7 @@
 //! fixed offset to the stored revision would not be enough: two restores of the same backup would
 //! then issue the same revisions.
 
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The start of 2026, as Unix time.
@@ -24,11 +24,7 @@ const FLAG: &str = "--revision=";
 
 /// Returns `given`, or by default a revision derived from the clock. Fails unless the result is
 /// above `stored` and below `REVISION_END`.
-pub(crate) fn next_revision(
-    given: Option<u64>,
-    stored: u64,
-    now: SystemTime,
-) -> Result<u64, Failure> {
+pub fn next_revision(given: Option<u64>, stored: u64, now: SystemTime) -> Result<u64, Failure> {
     let micros = now.duration_since(UNIX_EPOCH + EPOCH).unwrap_or_default().as_micros();
     let next = given.unwrap_or(u64::try_from(micros).unwrap_or(u64::MAX));
     if stored < next && next < REVISION_END {

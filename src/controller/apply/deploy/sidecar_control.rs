@@ -10,14 +10,11 @@ use crate::facts::sidecars::Sidecar;
 use crate::host::sidecar::call::{SidecarState, Task};
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// Removes the names of sidecars from `names`, and returns those sidecars.
-pub(crate) fn take_named(
-    cluster: &Cluster,
-    names: &mut Vec<String>,
-) -> Result<Vec<Sidecar>, Failure> {
+pub fn take_named(cluster: &Cluster, names: &mut Vec<String>) -> Result<Vec<Sidecar>, Failure> {
     let all = Sidecar::all(cluster)?;
     let mut sidecars = Vec::new();
     for name in names.extract_if(.., |name| is_sidecar(name)) {
@@ -36,7 +33,7 @@ pub(crate) fn take_named(
 }
 
 /// Returns whether `name` has the form `sidecar@HOST`.
-pub(crate) fn is_sidecar(name: &str) -> bool {
+pub fn is_sidecar(name: &str) -> bool {
     name.starts_with(&key_name(""))
 }
 
@@ -57,7 +54,7 @@ fn inspect(
 
 /// Stops the sidecars in parallel, and returns the pid of each that was running. If one fails, the
 /// others are still stopped.
-pub(crate) fn stop(cluster: &Cluster, sidecars: &[Sidecar]) -> Result<Vec<Option<u32>>, Failure> {
+pub fn stop(cluster: &Cluster, sidecars: &[Sidecar]) -> Result<Vec<Option<u32>>, Failure> {
     let _exclusive = ClusterLock::of_installed_unchecked(cluster, "stop", false)?;
     let keys = cluster.open_keys().ok().flatten();
     let stopped = in_parallel(sidecars, |sidecar| {
@@ -70,7 +67,7 @@ pub(crate) fn stop(cluster: &Cluster, sidecars: &[Sidecar]) -> Result<Vec<Option
 /// Starts the sidecars one at a time, and returns the names of those that it started. A running
 /// sidecar is skipped unless `restarts` is set. After a failure, the remaining ones are left alone.
 #[expect(clippy::disallowed_methods, reason = "a sidecar cannot know who will reconnect")]
-pub(crate) fn start(
+pub fn start(
     cluster: &Cluster,
     sidecars: &[Sidecar],
     restarts: bool,

@@ -18,7 +18,7 @@ use crate::plan::step::SidecarAction::{
     Certify, Install, Remove, Revoke, RevokeOld, SendProgram, SetUsers, Start,
 };
 use crate::plan::step::{SidecarAction, Step};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// Pause between restarts of sidecars that serve remote clients. A gRPC client tries to reconnect

@@ -22,7 +22,7 @@ use crate::facts::old_releases::why_too_old;
 use crate::host::program::Program;
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, release};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,19 +32,19 @@ enum Direction {
 }
 
 /// An upgrade or rollback that has been validated but not yet applied.
-pub(crate) struct ProgramChange {
+pub struct ProgramChange {
     direction: Direction,
     /// The target binary.
-    pub(crate) program: Program,
+    pub program: Program,
     /// Local path of the target binary.
-    pub(crate) binary: PathBuf,
+    pub binary: PathBuf,
     /// The result of downloading the old binary from the hosts. `None` if no download was needed.
     replaced: Option<Result<FetchedBinary, String>>,
 }
 
 impl ProgramChange {
     /// Validates an upgrade to `binary`, which must support the current cluster version.
-    pub(crate) fn upgrade(cluster: &Cluster, binary: &Path) -> Result<Self, Failure> {
+    pub fn upgrade(cluster: &Cluster, binary: &Path) -> Result<Self, Failure> {
         let binary = std::fs::canonicalize(binary).map_err(|error| {
             let message = format!("cannot find the binary {}: {error}", binary.display());
             Failure::new(
@@ -60,7 +60,7 @@ impl ProgramChange {
     }
 
     /// Validates a rollback to the [`previous`] binary.
-    pub(crate) fn rollback(cluster: &Cluster) -> Result<Self, Failure> {
+    pub fn rollback(cluster: &Cluster) -> Result<Self, Failure> {
         let program = previous(cluster)?;
         let binary = program.path(&cluster.keys_dir);
         must_fit_hosts(cluster, &binary)?;
@@ -70,11 +70,7 @@ impl ProgramChange {
     /// Downloads the old binary from the hosts, to keep it for a later rollback. `facts` must have
     /// been gathered for the target binary, so that they show on which hosts the installed binary
     /// differs from the target.
-    pub(crate) fn fetch_replaced(
-        &mut self,
-        cluster: &Cluster,
-        facts: &Facts,
-    ) -> Result<(), Failure> {
+    pub fn fetch_replaced(&mut self, cluster: &Cluster, facts: &Facts) -> Result<(), Failure> {
         let nodes = Some(download_sources(cluster, facts)).filter(|nodes| !nodes.is_empty());
         self.replaced = nodes.map(|nodes| FetchedBinary::from_hosts(cluster, nodes)).transpose()?;
         Ok(())
@@ -82,13 +78,13 @@ impl ProgramChange {
 
     /// Returns why the old binary could not be downloaded, if the download failed. Without that
     /// binary, this change cannot be rolled back.
-    pub(crate) fn why_irreversible(&self) -> Option<&str> {
+    pub fn why_irreversible(&self) -> Option<&str> {
         self.replaced.as_ref()?.as_ref().err().map(String::as_str)
     }
 
     /// Saves a copy of the target binary and records it in the state file and in `facts`. From then
     /// on, every deployment installs it. On failure, the cluster is unchanged.
-    pub(crate) fn commit(&self, cluster: &Cluster, facts: &mut Facts) -> Result<(), Failure> {
+    pub fn commit(&self, cluster: &Cluster, facts: &mut Facts) -> Result<(), Failure> {
         let program = &self.program;
         let file = &self.binary;
         let keys_dir = &cluster.keys_dir;
@@ -121,7 +117,7 @@ impl ProgramChange {
     }
 
     /// Returns the operation to record in the journal.
-    pub(crate) fn operation(&self) -> Operation {
+    pub fn operation(&self) -> Operation {
         let program = self.program.name();
         let binary = self.binary.clone();
         match self.direction {

@@ -3,12 +3,12 @@
 //! Secrets are written with server-side apply, because client-side apply copies the object,
 //! including its private keys, into an annotation.
 
-use crate::advice::rounded;
 use crate::host::pod::{KUBECTL, PROGRAM, Pod};
 use crate::host::reach::child::{ChildGuard, ignoring_sigint};
 use crate::host::reach::pipe::{StderrCollector, TimedReader};
-use crate::wire::show::redact::{REDACTED, without_encoded};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::command::show::redact::{REDACTED, without_encoded};
 use serde_json::Value;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};

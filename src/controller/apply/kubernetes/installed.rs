@@ -3,7 +3,7 @@
 use super::apply::get_object;
 use super::workload::Workload;
 use crate::facts::cluster::Cluster;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 use serde_json::Value;
 
 /// The options of `k8s render`, each with the field of the StatefulSet that it sets.
@@ -18,7 +18,7 @@ const OPTIONS: [(&str, &str); 3] = [
 ///
 /// The installed values are not simply kept, because they may come from a Kustomize overlay, and
 /// then do not belong in the base.
-pub(crate) fn must_not_reset(
+pub fn must_not_reset(
     cluster: &Cluster,
     rendered: &[Value],
     given: [&Option<String>; 3],

@@ -26,9 +26,9 @@ use crate::host::sidecar::paths::SidecarPaths;
 use crate::keys::KeysError;
 use crate::keys::files::{list, make_directory, write_text};
 use crate::keys::own_lines::COPY_SUFFIX;
-use crate::transport::pki::certify::write_file;
-use crate::wire::error::{Code, Failure};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use paxos_ssh_interface::transport::pki::certify::write_file;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -76,7 +76,7 @@ pub(crate) fn secret_of(directory: &Path) -> Option<(Option<String>, String)> {
 }
 
 /// The Secret that holds a keys directory.
-pub(crate) struct KeysSecret {
+pub struct KeysSecret {
     directory: PathBuf,
     pod: Pod,
     origin: Mutex<Origin>,
@@ -90,7 +90,7 @@ impl KeysSecret {
     ///
     /// Also replaces `cluster.host` with a wrapper that saves the directory to the Secret before
     /// each call that changes a pod.
-    pub(crate) fn attach(
+    pub fn attach(
         cluster: &mut Cluster,
         name: Option<&str>,
     ) -> Result<Option<Arc<KeysSecret>>, Failure> {
@@ -174,7 +174,7 @@ impl KeysSecret {
     }
 
     /// Writes the directory to the Secret, if it has changed.
-    pub(crate) fn save(&self) -> Result<(), Failure> {
+    pub fn save(&self) -> Result<(), Failure> {
         let mut origin = self.origin.lock().unwrap_or_else(PoisonError::into_inner);
         let mut files = read(&self.directory)?;
         files.retain(|name, _| !(origin.is_root_offline && name == "root"));

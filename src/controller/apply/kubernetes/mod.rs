@@ -6,8 +6,8 @@
 //! `installed` compares the manifests with the StatefulSet that is installed.
 
 pub(crate) mod apply;
-pub(crate) mod installed;
-pub(crate) mod keys_secret;
+pub mod installed;
+pub mod keys_secret;
 pub mod secret;
 pub mod workload;
 
@@ -62,7 +62,7 @@ pub fn manifests(topology: &Topology, image: Option<&str>) -> Result<Vec<Value>,
 }
 
 /// Sets each pod's memory and volume size. The values are Kubernetes quantities such as `1Gi`.
-pub(crate) fn resize(objects: &mut [Value], memory: Option<&str>, storage: Option<&str>) {
+pub fn resize(objects: &mut [Value], memory: Option<&str>, storage: Option<&str>) {
     let resources = "/spec/template/spec/containers/0/resources";
     let fields = [
         (format!("{resources}/requests/memory"), memory),

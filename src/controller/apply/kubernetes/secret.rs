@@ -6,8 +6,8 @@ use super::keys_secret::secret_of;
 use crate::desired::NodeSpec;
 use crate::host::pod::{is_label, is_pod_name};
 use crate::keys::{ClusterKeys, ConfigFiles, SshTarget};
-use crate::transport::pki::certify::certificate_line;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::certify::certificate_line;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::fmt;
 use std::path::Path;
@@ -78,7 +78,7 @@ pub struct ApplicationSecret {
 impl ApplicationSecret {
     /// Writes the newest key and certificate to this Secret. Sidecars load them as soon as the
     /// kubelet has replaced the files.
-    pub(crate) fn put(&self, keys: &ClusterKeys, nodes: &[NodeSpec]) -> Result<(), Failure> {
+    pub fn put(&self, keys: &ClusterKeys, nodes: &[NodeSpec]) -> Result<(), Failure> {
         let object = secret_for(keys, nodes, &self.application, &self.name)?;
         let pod = nodes.first().and_then(|node| node.connection.pod());
         let holds_cas = |(namespace, name): (Option<String>, String)| {

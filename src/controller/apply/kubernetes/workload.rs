@@ -4,7 +4,7 @@
 use crate::desired::tuning::Tuning;
 use crate::desired::{NodeSpec, Topology};
 use crate::host::pod::{CONTAINER, VOLUME, is_label};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::net::SocketAddr;
 use thiserror::Error;
 

@@ -31,7 +31,7 @@ use crate::host::interface::Host;
 use crate::host::lock::{Busy, LockOwner, RENEW_EVERY, TTL};
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use rand::RngExt;
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -65,7 +65,7 @@ impl ClusterLock {
     ///
     /// If `take_over` is set, steals the locks from the run that holds them. Further changes by
     /// that run are refused.
-    pub(crate) fn of_installed(
+    pub fn of_installed(
         cluster: &Cluster,
         what: &str,
         take_over: bool,

@@ -9,10 +9,10 @@ use crate::facts::observe::faults::{ClusterFaults, rolling_order};
 use crate::facts::observe::membership::Membership;
 use crate::host::wait::{in_parallel, poll_unless_stopped};
 use crate::host::{Halt, HostState};
-use crate::paxos::members::change::RoleSet;
-use crate::paxos::members::margin::{Estimate, Impairment};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::margin::{Cause, MemberFault};
+use paxos_ssh_core::paxos::members::change::RoleSet;
+use paxos_ssh_core::paxos::members::margin::{Estimate, Impairment};
+use paxos_ssh_interface::command::show::margin::{Cause, MemberFault};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
@@ -192,7 +192,7 @@ fn must_have_log(cluster: &Cluster, node: &NodeSpec, found: &ClusterFaults) -> R
 /// Checks the consequences of stopping `nodes`, and returns warnings about them. Refuses a graceful
 /// stop of a node whose log is damaged. Finds nothing if the nodes cannot be queried. For `kill`,
 /// reads nothing from the nodes' disks.
-pub(crate) fn check_before_stop(
+pub fn check_before_stop(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
     how: Halt,

@@ -1,10 +1,10 @@
 //! Queries a cluster's nodes and performs rolling restarts. A node is restarted only after the
 //! previous node has rejoined, and only if the cluster can keep serving without it.
 
-pub(crate) mod exclusive;
-pub(crate) mod guard;
+pub mod exclusive;
+pub mod guard;
 pub(crate) mod restart_check;
-pub(crate) mod stop;
+pub mod stop;
 
 use super::nodes::exclusive::ClusterLock;
 use super::nodes::guard::{Disruption, sort_for_rolling};
@@ -21,8 +21,8 @@ use crate::facts::placement::host_records::recorded_paths;
 use crate::facts::trust::must_be_one_cluster;
 use crate::host::wait::{STOP_GRACE, poll_unless_stopped, poll_while_advancing};
 use crate::host::{Layout, NodePaths, names, unit};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::{BOOT_WAIT_MAX, StatusReport, VoteWait};
+use paxos_ssh_interface::command::show::report::{BOOT_WAIT_MAX, StatusReport, VoteWait};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub(crate) fn restart_step(node: &str) -> String {
 }
 
 /// A cluster, together with a client for querying its nodes.
-pub(crate) struct NodeManager<'a> {
+pub struct NodeManager<'a> {
     pub(crate) cluster: &'a Cluster,
     pub(crate) client: NodeClient,
 }
@@ -63,7 +63,7 @@ struct MemberSurvey {
 
 /// Restarts the nodes one at a time, faulty nodes first and the leader last, and waits for each to
 /// rejoin. Stops at the first failure.
-pub(crate) fn rolling_restart(
+pub fn rolling_restart(
     cluster: &Cluster,
     names: &[String],
     on_step: StepCallback<'_>,
@@ -111,7 +111,7 @@ pub(crate) fn rolling_restart(
 /// Waits until the running nodes respond and have a leader. This wait is also the last step of a
 /// deployment. `paxos-ctl resume` repeats it, because the deployment may have been interrupted
 /// during that step.
-pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
+pub fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
     let mut running = cluster.named_nodes(&[])?;
     // Skip a node if its host is unreachable. The deployment has already reported that error.
     running.retain(|node| cluster.is_running(node).unwrap_or(false));
@@ -120,7 +120,7 @@ pub(crate) fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
 
 impl<'a> NodeManager<'a> {
     /// Creates a manager that authenticates with the operator key from the keys directory.
-    pub(crate) fn of(cluster: &'a Cluster) -> Result<NodeManager<'a>, Failure> {
+    pub fn of(cluster: &'a Cluster) -> Result<NodeManager<'a>, Failure> {
         Ok(NodeManager { cluster, client: cluster.node_client()? })
     }
 
@@ -130,7 +130,7 @@ impl<'a> NodeManager<'a> {
     }
 
     /// Returns the node that leads now.
-    pub(crate) fn find_leader(&self) -> Result<&'a NodeSpec, Failure> {
+    pub fn find_leader(&self) -> Result<&'a NodeSpec, Failure> {
         let leader = leader(&self.query_all()).ok_or_else(|| {
             let hint = ctl_hint!("see {}, or specify the node", "status");
             Failure::new(Code::NoQuorum, "no node reports a leader", hint)

@@ -1,13 +1,13 @@
 //! Checks, before a running node is stopped, that it could start again from its current files.
 
 use super::NodeManager;
-use crate::config::{Environment, Loaded, SettingsError};
 use crate::desired::{Connection, NodeSpec};
 use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::host::node_command::run_on_node;
 use crate::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
-use crate::transport::pki::identity;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_server::config::{Environment, Loaded, SettingsError};
 use serde_json::Value;
 
 /// The credentials that a node needs at startup, in addition to its private key.

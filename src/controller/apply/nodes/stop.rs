@@ -7,7 +7,7 @@ use crate::facts::cluster::Cluster;
 use crate::facts::placement::homes::{must_be_here, must_not_be_elsewhere};
 use crate::host::wait::in_parallel;
 use crate::host::{Halt, Halted, NodePaths};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// The result of halting one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +19,7 @@ pub struct StoppedNode {
 
 /// Stops the nodes gracefully, in parallel. Holds the host locks meanwhile, which keep other
 /// `paxos-ctl` processes from changing the same hosts.
-pub(crate) fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<StoppedNode>, Failure> {
+pub fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<StoppedNode>, Failure> {
     must_not_be_elsewhere(cluster, nodes)?;
     let _exclusive = ClusterLock::of_installed_unchecked(cluster, "stop", false)?;
     halt(cluster, nodes, Halt::Gently)
@@ -28,7 +28,7 @@ pub(crate) fn stop(cluster: &Cluster, nodes: &[&NodeSpec]) -> Result<Vec<Stopped
 /// Stops nodes in parallel, without taking the host locks. Fails if a node cannot be signalled,
 /// does not exit, or is not installed where the inventory says. A failure for one node does not
 /// prevent stopping the others.
-pub(crate) fn halt(
+pub fn halt(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
     how: Halt,

@@ -18,10 +18,10 @@ use crate::facts::state::ClusterState;
 use crate::host::HostState;
 use crate::host::remains::Remains;
 use crate::host::wait::in_parallel;
-use crate::paxos::ballot::VoterGeneration;
 use crate::plan::blocker::from_backup_hint;
-use crate::wire::build::COORDINATION_VERSION;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::ballot::VoterGeneration;
+use paxos_ssh_interface::wire::build::COORDINATION_VERSION;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 
 /// The state of the surviving nodes before the recovery changes anything.
@@ -55,10 +55,7 @@ pub(crate) struct Survivors<'a> {
 /// * A node in `lost` is still running or still has its log.
 /// * A node that is not lost is unreachable or has no log.
 /// * A recovery is unnecessary or cannot help.
-pub(crate) fn inspect_survivors(
-    cluster: &Cluster,
-    lost: &[String],
-) -> Result<SurvivorReport, Failure> {
+pub fn inspect_survivors(cluster: &Cluster, lost: &[String]) -> Result<SurvivorReport, Failure> {
     let state = cluster.deployed_state()?;
     let open = state.recoveries.iter().find(|recovery| !recovery.done).cloned();
     let lost = match &open {

@@ -40,10 +40,10 @@ use crate::host::wait::STOP_GRACE;
 use crate::host::{NodePaths, Wanted, names};
 use crate::keys::Issuer;
 use crate::keys::issued::Target;
-use crate::wire::error::{Code, Failure, REPORT_DEFECT};
-use crate::wire::log::recovery_file::{decode_recovery, encode_recovery};
 use decision::PreparedRecovery;
-pub(crate) use inspect::inspect_survivors;
+pub use inspect::inspect_survivors;
+use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
+use paxos_ssh_server::formats::log::recovery_file::{decode_recovery, encode_recovery};
 use serde::Serialize;
 use std::fs;
 use std::time::SystemTime;
@@ -51,7 +51,7 @@ use survivors::Decision;
 
 /// The result of inspecting the survivors.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct SurvivorReport {
+pub struct SurvivorReport {
     /// The surviving nodes, starting with those whose logs are the best basis for the recovery.
     pub survivors: Vec<Survivor>,
     /// Whether every acknowledged write is certain to be on some survivor. This is the case if the
@@ -69,7 +69,7 @@ pub(crate) struct SurvivorReport {
 
 /// A surviving node, as in the JSON of `paxos-ctl recover`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Survivor {
+pub struct Survivor {
     pub name: String,
     /// Whether the node is running. The log of a running node is not read, so the other fields are
     /// then based on the node's status report.
@@ -87,7 +87,7 @@ pub(crate) struct Survivor {
 
 /// The result of a completed recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Recovered {
+pub struct Recovered {
     pub from: String,
     pub members: Vec<String>,
     pub configuration: u64,
@@ -107,7 +107,7 @@ pub(crate) struct Recovered {
 
 /// The changes that the recovery made to the selected survivor's log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RecoveredSlots {
+pub struct RecoveredSlots {
     /// The last recovered slot.
     pub last: u64,
     /// The number of slots that the recovery filled from a survivor's vote, because no survivor
@@ -131,7 +131,7 @@ pub(crate) struct Recovery<'a> {
 ///
 /// Fails in the same cases as [`inspect_survivors`]. Also fails if that survivor's log is
 /// unsuitable, or if another survivor could not catch up.
-pub(crate) fn recover(
+pub fn recover(
     cluster: &Cluster,
     from: &str,
     lost: &[String],

@@ -8,11 +8,11 @@
 use super::survivors::votes;
 use crate::facts::state::ClusterState;
 use crate::host::remains::Remains;
-use crate::paxos::ballot::{NodeId, PROPOSERS_PER_COUNTER, ProposerId, VoterGeneration};
-use crate::paxos::configuration::Roles;
-use crate::wire::log::recovery_file::decode_vote;
-use crate::wire::show::report::StatusReport;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{NodeId, PROPOSERS_PER_COUNTER, ProposerId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::Roles;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_server::formats::log::recovery_file::decode_vote;
 use std::collections::BTreeMap;
 
 /// The range of log entries that a survivor has.

@@ -7,7 +7,7 @@
 //!
 //! Beyond that prefix, the votes (accepted entries) of all survivors are merged. A slot gets the
 //! entry that is known to be chosen, or else the vote with the highest ballot.
-//! [`crate::paxos::members::unsafe_recovery`] applies the result.
+//! [`paxos_ssh_core::paxos::members::unsafe_recovery`] applies the result.
 //!
 //! A survivor's votes and chosen entries must never be dropped silently, and possible data loss
 //! must always be reported.
@@ -15,13 +15,13 @@
 use super::roles::RoleGrants;
 use crate::facts::state::ClusterState;
 use crate::host::remains::{Remains, VOTES_BYTES_MAX};
-use crate::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
-use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
-use crate::paxos::members::unsafe_recovery::{UnsafeRecovery, is_known_chosen};
-use crate::paxos::message::{Payload, Vote};
-use crate::paxos::quorum::QuorumSystem;
-use crate::wire::log::recovery_file::{decode_vote, encode_vote};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{Ballot, ClusterId, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
+use paxos_ssh_core::paxos::members::unsafe_recovery::{UnsafeRecovery, is_known_chosen};
+use paxos_ssh_core::paxos::message::{Payload, Vote};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_server::formats::log::recovery_file::{decode_vote, encode_vote};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -309,10 +309,10 @@ mod tests {
     use super::*;
     use crate::facts::state::RecoveryRecord;
     use crate::internal::decide;
-    use crate::paxos::ballot::{Incarnation, ProposalNumber};
-    use crate::paxos::members::unsafe_recovery::known_chosen;
-    use crate::paxos::message::Entry;
     use crate::plan::planner::tests::three_nodes;
+    use paxos_ssh_core::paxos::ballot::{Incarnation, ProposalNumber};
+    use paxos_ssh_core::paxos::members::unsafe_recovery::known_chosen;
+    use paxos_ssh_core::paxos::message::Entry;
     use std::sync::Arc;
 
     fn state() -> ClusterState {

@@ -12,16 +12,16 @@ use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
 use crate::keys::Issuer;
 use crate::keys::newer::text_in;
-use crate::transport::pki::identity;
-use crate::wire::build::is_too_old;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::wire::build::is_too_old;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a command has learned from the hosts.
-pub(crate) struct HostsReport {
-    pub(crate) catch_up: CatchUp,
-    pub(crate) reached_any_host: bool,
+pub struct HostsReport {
+    pub catch_up: CatchUp,
+    pub reached_any_host: bool,
 }
 
 impl HostsReport {
@@ -45,7 +45,7 @@ impl HostsReport {
 impl KeyManager<'_> {
     /// Reads the trust bundles of all reachable hosts and of the log, and catches up with them.
     /// Before a bundle is delivered, the caller must also call [`Issuer::merge`].
-    pub(crate) fn catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
+    pub fn catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
         self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
             let (statuses, from_log) = self.query_nodes(hosts);
             // A compromised host must not block its own revocation by claiming to be old.
@@ -91,7 +91,7 @@ impl KeyManager<'_> {
 
 impl Issuer {
     /// Signs the merged trust bundle, if this copy and the hosts have diverged.
-    pub(crate) fn merge(&mut self) -> Result<(), Failure> {
+    pub fn merge(&mut self) -> Result<(), Failure> {
         self.sign_merge().map_err(|error| {
             let failure = Failure::from(error);
             let message = format!(
@@ -113,9 +113,9 @@ mod tests {
     use super::*;
     use crate::host::in_keys;
     use crate::keys::tests::{issuer, key_line};
-    use crate::transport::pki::bundle::{CaRole, fingerprint};
-    use crate::transport::pki::certify::new_key;
-    use crate::transport::pki::trust_bundle::Bundle;
+    use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
+    use paxos_ssh_interface::transport::pki::certify::new_key;
+    use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
     use std::fs;
 
     const NODES: [&str; 3] = ["n1", "n2", "n3"];

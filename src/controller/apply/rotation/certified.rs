@@ -16,8 +16,8 @@ use crate::keys::KeysError;
 use crate::keys::ca_stages::Phase;
 use crate::keys::issuer::Issuer;
 use crate::plan::step::{Action, Step};
-use crate::transport::pki::bundle::CaRole;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::SystemTime;
 
 /// The certificates that were issued, and the errors for the rest.

@@ -16,9 +16,9 @@ use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
 use crate::keys::newer::file_in;
-use crate::transport::pki::certify::{BACKDATE, Certificate};
-use crate::transport::pki::identity::HOST_CERTIFICATE;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::certify::{BACKDATE, Certificate};
+use paxos_ssh_interface::transport::pki::identity::HOST_CERTIFICATE;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Clock skew between this machine and a majority of the nodes.

@@ -12,14 +12,14 @@ use crate::facts::cluster::Cluster;
 use crate::keys::KeysError;
 use crate::keys::issuer::Issuer;
 use crate::plan::step::{Action, Plan, SidecarAction, Step};
-use crate::transport::pki::bundle::CaRole::{self, Host, Operator, Peer, Root};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::bundle::CaRole::{self, Host, Operator, Peer, Root};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
 /// Signs certificates and trust bundles (lists of trusted CAs and revocations), and delivers them
 /// to the nodes.
 #[derive(Clone, Copy)]
-pub(crate) struct KeyManager<'a> {
+pub struct KeyManager<'a> {
     pub(crate) cluster: &'a Cluster,
     /// Nodes to skip if their hosts are unreachable.
     pub(crate) left_out: &'a [String],
@@ -27,13 +27,13 @@ pub(crate) struct KeyManager<'a> {
 
 impl<'a> KeyManager<'a> {
     /// Creates a manager for which any unreachable node is an error.
-    pub(crate) fn of(cluster: &'a Cluster) -> KeyManager<'a> {
+    pub fn of(cluster: &'a Cluster) -> KeyManager<'a> {
         KeyManager { cluster, left_out: &[] }
     }
 
     /// Allows the `left_out` nodes to be unreachable. Fails if a name is neither in the inventory
     /// nor a member.
-    pub(crate) fn leaving_out(self, left_out: &'a [String]) -> Result<KeyManager<'a>, Failure> {
+    pub fn leaving_out(self, left_out: &'a [String]) -> Result<KeyManager<'a>, Failure> {
         for name in left_out.iter().filter(|name| self.cluster.topology.node(name).is_none()) {
             if self.cluster.unlisted_members()?.iter().all(|(member, _)| member != name) {
                 return Err(self.cluster.unknown_node(name));
@@ -44,7 +44,7 @@ impl<'a> KeyManager<'a> {
 
     /// Opens the keys for signing certificates, and catches up with the hosts. Certificates have
     /// validity dates, so this also checks for clock skew.
-    pub(crate) fn issuer(&self) -> Result<(Issuer, HostsReport), Failure> {
+    pub fn issuer(&self) -> Result<(Issuer, HostsReport), Failure> {
         let mut issuer = self.open_issuer()?;
         let report = self.catch_up(&mut issuer)?;
         self.must_agree_on_time()?;
@@ -52,7 +52,7 @@ impl<'a> KeyManager<'a> {
     }
 
     /// Opens and locks the existing keys, without contacting the hosts.
-    pub(crate) fn open_issuer(&self) -> Result<Issuer, Failure> {
+    pub fn open_issuer(&self) -> Result<Issuer, Failure> {
         // Fail here if the keys are missing. Otherwise `open_or_make_keys` would create new keys.
         self.cluster.existing_keys()?;
         self.cluster.open_or_make_keys()

@@ -19,7 +19,7 @@ use crate::facts::placement::locate::found_elsewhere;
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
 use crate::plan::step::{CaAction, Step};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// Returns the hint that tells the operator to run `keys resume`; see [`KeyManager::resume`].
 pub(crate) fn resume_hint() -> String {
@@ -28,7 +28,7 @@ pub(crate) fn resume_hint() -> String {
 
 /// The outcome of delivering credentials to a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DeliveryState {
+pub enum DeliveryState {
     /// The node reports that it uses the new credentials.
     Active,
     /// The keys are installed; the node is stopped, and loads them when it starts.
@@ -43,7 +43,7 @@ pub(crate) enum DeliveryState {
 
 impl DeliveryState {
     /// Returns a machine-readable name and a human-readable description.
-    pub(crate) fn describe(self) -> (&'static str, &'static str) {
+    pub fn describe(self) -> (&'static str, &'static str) {
         match self {
             DeliveryState::Active => ("active", "active"),
             DeliveryState::OnNextStart => ("at_its_start", "stopped; active after its next start"),
@@ -58,17 +58,17 @@ impl DeliveryState {
 
 /// The delivery outcome for one node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Delivered {
-    pub(crate) node: String,
-    pub(crate) reached: DeliveryState,
+pub struct Delivered {
+    pub node: String,
+    pub reached: DeliveryState,
 }
 
 /// A recipient that could not be updated, and the reason. It is either a node that did not get the
 /// newest keys, or a person who did not get a new certificate.
 #[derive(Debug, Clone)]
-pub(crate) struct Missed {
-    pub(crate) name: String,
-    pub(crate) why: Failure,
+pub struct Missed {
+    pub name: String,
+    pub why: Failure,
 }
 
 impl<'a> KeyManager<'a> {
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
     use crate::facts::state::ClusterState;
     use crate::keys::tests::key_line;
-    use crate::transport::pki::identity;
+    use paxos_ssh_interface::transport::pki::identity;
     use std::time::SystemTime;
 
     #[test]

@@ -8,14 +8,14 @@ use crate::facts::access::AccessLists;
 use crate::facts::cluster::Cluster;
 use crate::facts::sidecars::Sidecar;
 use crate::keys::{ClusterKeys, Issuer, KNOWN_HOSTS, OPERATOR};
-use crate::transport::pki::bundle::CaRole;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::wire::error::Failure;
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 /// The users who need new files when a CA is replaced.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Holders {
+pub struct Holders {
     /// People and applications with a certificate from this keys directory.
     certified: BTreeSet<String>,
     /// Plain keys, and company CAs with the prefix `ca:`. They need only `known_hosts`.
@@ -27,16 +27,16 @@ pub(crate) struct Holders {
 }
 
 impl Holders {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.names().is_empty() && self.reasons.is_empty()
     }
 
-    pub(crate) fn names(&self) -> BTreeSet<&String> {
+    pub fn names(&self) -> BTreeSet<&String> {
         self.certified.iter().chain(&self.uncertified).chain(&self.sidecars).collect()
     }
 
     /// Returns indented lines that list the holders, and say what to send them.
-    pub(crate) fn describe(&self, cluster: &Cluster) -> String {
+    pub fn describe(&self, cluster: &Cluster) -> String {
         let mut lines = Vec::new();
         let on_pods = cluster.topology.nodes.iter().any(|node| node.connection.pod().is_some());
         for name in &self.certified {

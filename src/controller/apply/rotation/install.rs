@@ -14,10 +14,10 @@ use crate::host::wait::poll_until;
 use crate::host::{HostState, NodePaths, in_keys};
 use crate::keys::newer::{Newer, bundles_in};
 use crate::keys::{ClusterKeys, KeyFile, KeysError};
-use crate::transport::pki::certify::Certificate;
-use crate::transport::pki::identity;
-use crate::wire::error::Failure;
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::transport::pki::certify::Certificate;
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
 /// Timeout for a node to reload its credentials and revalidate its connections on a busy machine.

@@ -20,7 +20,7 @@
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
 //! * `test_cluster` simulates a cluster for unit tests.
 
-pub(crate) mod catch_up;
+pub mod catch_up;
 pub(crate) mod certified;
 mod clock;
 pub mod commands;
@@ -28,16 +28,16 @@ pub mod delivery;
 pub(crate) mod holders;
 pub(crate) mod install;
 mod names;
-pub(crate) mod operation;
+pub mod operation;
 mod proof;
 mod publish;
 pub mod renewal;
-pub(crate) mod repair;
+pub mod repair;
 mod resume;
 pub(crate) mod revoke;
 pub mod rotate;
 pub mod rotate_node;
 pub mod schedule;
 mod sidecar_discovery;
-pub(crate) mod sidecars;
+pub mod sidecars;
 pub(crate) mod test_cluster;

@@ -17,24 +17,24 @@ use crate::keys::issued::Target;
 use crate::keys::newer::bundles_in;
 use crate::keys::nodes::NODE_KEY;
 use crate::keys::{ClusterKeys, Issuer, KeysError};
-use crate::transport::pki::bundle::{CaRole, fingerprint};
-use crate::transport::pki::certify::{self, Certificate};
-use crate::transport::pki::identity::{ListedKey, is_person_name};
-use crate::transport::pki::trust_bundle::Bundle;
-use crate::wire::error::Failure;
-use crate::wire::show::access::SIDECAR_PREFIX;
+use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
+use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate};
+use paxos_ssh_interface::transport::pki::identity::{ListedKey, is_person_name};
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::wire::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 /// The hosts' records of some names.
 #[derive(Default)]
-pub(crate) struct Records<'a> {
+pub struct Records<'a> {
     /// The nodes whose hosts were read.
     nodes: Vec<&'a NodeSpec>,
     /// The recorded certificates, which have not been verified.
-    pub(crate) certificates: Vec<Certificate>,
+    pub certificates: Vec<Certificate>,
     /// The newest genuine trust bundle of each host.
-    pub(crate) bundles: Vec<Bundle>,
+    pub bundles: Vec<Bundle>,
 }
 
 /// Returns the path of a name's record on a host.
@@ -60,7 +60,7 @@ impl<'a> KeyManager<'a> {
 
     /// Reads the hosts' records of `people`. If another copy of the keys directory has changed a
     /// person's permissions, saves that certificate in this copy.
-    pub(crate) fn catch_up_with_names(
+    pub fn catch_up_with_names(
         &self,
         issuer: &Issuer,
         people: &[&str],
@@ -91,7 +91,7 @@ impl<'a> KeyManager<'a> {
 
     /// Records the newest certificate of `name` on the hosts. One record is enough for the other
     /// copies of the keys directory, so this returns a warning only if every host has failed.
-    pub(crate) fn record_on_hosts(
+    pub fn record_on_hosts(
         &self,
         keys: &ClusterKeys,
         name: &str,
@@ -189,7 +189,7 @@ impl<'a> KeyManager<'a> {
 
 impl Issuer {
     /// Loads the root key, which [`Issuer::issue_narrower`] needs.
-    pub(crate) fn prepare_to_narrow(&self, name: &str) -> Result<(), Failure> {
+    pub fn prepare_to_narrow(&self, name: &str) -> Result<(), Failure> {
         self.prepare(Signing::Bundle).map_err(|error| {
             let failure = Failure::from(error);
             let message = format!(

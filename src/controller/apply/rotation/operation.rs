@@ -10,8 +10,8 @@
 use super::rotate::Goal;
 use crate::facts::cluster::Cluster;
 use crate::facts::journal::Run;
-use crate::transport::pki::bundle::CaRole;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// The common prefix of these operations' names in the journal.
 pub(crate) const PREFIX: &str = "keys ";
@@ -32,7 +32,7 @@ const ALL_ARG: &str = "--all";
 
 /// A change to the keys of a running cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum KeyOperation {
+pub enum KeyOperation {
     RotateCa(CaRole, Goal),
     RotateNode(String),
     /// Renews all certificates that this CA signed.
@@ -53,7 +53,7 @@ pub(crate) enum KeyOperation {
 
 impl KeyOperation {
     /// Returns the operation's name in the journal.
-    pub(crate) fn verb(&self) -> &'static str {
+    pub fn verb(&self) -> &'static str {
         match self {
             Self::RotateCa(..) | Self::RotateNode(_) | Self::RenewAll(_) => ROTATE,
             Self::RollBack => ROLL_BACK,
@@ -65,7 +65,7 @@ impl KeyOperation {
 
     /// Returns the arguments to store in the journal. `epoch` is that of the newest trust bundle
     /// when the run starts.
-    pub(crate) fn args(&self, epoch: u64) -> Vec<String> {
+    pub fn args(&self, epoch: u64) -> Vec<String> {
         let epoch = epoch.to_string();
         match self {
             Self::RotateCa(role, goal) => vec![role.name().into(), epoch, goal.name().into()],
@@ -121,7 +121,7 @@ impl KeyOperation {
 }
 
 /// Returns the epoch of the cluster's newest trust bundle.
-pub(crate) fn epoch(cluster: &Cluster) -> Result<u64, Failure> {
+pub fn epoch(cluster: &Cluster) -> Result<u64, Failure> {
     Ok(cluster.existing_keys()?.trust_bundle().epoch)
 }
 
@@ -136,7 +136,7 @@ impl Goal {
     }
 
     /// Parses a goal name. `undone` is not accepted, because only a rollback has that goal.
-    pub(crate) fn named(name: &str) -> Option<Goal> {
+    pub fn named(name: &str) -> Option<Goal> {
         [Goal::Learned, Goal::Switched, Goal::Done].into_iter().find(|goal| goal.name() == name)
     }
 }

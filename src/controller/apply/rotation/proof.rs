@@ -11,11 +11,11 @@ use crate::host::NodePaths;
 use crate::host::probed::{Dial, Outcome};
 use crate::host::wait::{STOP_GRACE, in_parallel, poll_unless_stopped};
 use crate::keys::ClusterKeys;
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify;
-use crate::transport::pki::identity::host_principal;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::identity::host_principal;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -162,7 +162,7 @@ fn missing_link(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_ssh_protocol::internal::status::sample;
+    use paxos_ssh_interface::internal::status::sample;
 
     /// Returns the status of three nodes that last heard from each other `seconds` ago. n1 is the
     /// leader.

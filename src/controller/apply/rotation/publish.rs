@@ -21,8 +21,8 @@ use crate::facts::observe::client::{NodeClient, QUERY_TIMEOUT, leader};
 use crate::keys::ClusterKeys;
 use crate::keys::files::read_key;
 use crate::keys::nodes::NODE_KEY;
-use crate::wire::client_request::VALUE_BYTES_MAX;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::wire::client_request::VALUE_BYTES_MAX;
+use paxos_ssh_interface::wire::error::Failure;
 
 impl KeyManager<'_> {
     /// Asks a node to write the trust bundle that it is using to the log, unless the log already

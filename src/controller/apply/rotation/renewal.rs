@@ -19,51 +19,51 @@ use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
 use crate::keys::{ClusterKeys, Issuer, KeysError, OPERATOR};
 use crate::plan::step::{CaAction, Step};
-use crate::transport::pki::bundle::CaRole;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 /// Whose certificates are to be renewed.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RenewalRequest {
+pub struct RenewalRequest {
     /// Nodes to renew unconditionally. If empty, all nodes whose certificates are due are renewed.
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
     /// People and applications whose certificates are renewed if they are due.
-    pub(crate) people: Vec<String>,
+    pub people: Vec<String>,
     /// Kubernetes Secrets to update. Their applications' certificates are renewed first if they are
     /// due.
-    pub(crate) secrets: Vec<ApplicationSecret>,
+    pub secrets: Vec<ApplicationSecret>,
     /// Folders to update in the same way.
-    pub(crate) folders: Vec<CredentialsFolder>,
+    pub folders: Vec<CredentialsFolder>,
     /// The path that each of the `folders` will have on another machine.
-    pub(crate) files_in: Option<String>,
+    pub files_in: Option<String>,
 }
 
 /// The result of a [`RenewalRequest`].
 #[derive(Debug)]
-pub(crate) struct Renewal {
+pub struct Renewal {
     /// Nodes, people and applications with new certificates.
-    pub(crate) renewed: Vec<String>,
+    pub renewed: Vec<String>,
     /// What could not be renewed or delivered.
-    pub(crate) missed: Vec<Missed>,
-    pub(crate) delivered: Vec<Delivered>,
+    pub missed: Vec<Missed>,
+    pub delivered: Vec<Delivered>,
     /// When the next renewal is due. If anything failed, this is the start time of this run, which
     /// means that the next renewal is due immediately.
-    pub(crate) next_due: Option<SystemTime>,
+    pub next_due: Option<SystemTime>,
 }
 
 /// The result of renewing all certificates of a kind.
 #[derive(Debug)]
-pub(crate) struct Renewed {
+pub struct Renewed {
     /// Nodes and people with new certificates.
-    pub(crate) names: Vec<String>,
-    pub(crate) delivered: Vec<Delivered>,
+    pub names: Vec<String>,
+    pub delivered: Vec<Delivered>,
 }
 
 impl RenewalRequest {
     /// Returns the names of the people and applications, without duplicates.
-    pub(crate) fn people(&self) -> BTreeSet<&str> {
+    pub fn people(&self) -> BTreeSet<&str> {
         let applications = self.secrets.iter().map(|secret| secret.application.as_str());
         let owners = self.folders.iter().map(|folder| folder.name.as_str());
         self.people.iter().map(String::as_str).chain(applications).chain(owners).collect()
@@ -72,7 +72,7 @@ impl RenewalRequest {
 
 impl Renewal {
     /// Combines the errors in `missed` into a single failure.
-    pub(crate) fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self) -> Option<Failure> {
         let code = self.missed.first()?.why.code;
         let reason = |one: &Missed| (one.why.message.clone(), one.why.hint.clone());
         let mut reasons: Vec<_> = self.missed.iter().map(reason).collect();
@@ -108,7 +108,7 @@ impl KeyManager<'_> {
     /// Renews the requested certificates, and the operator's certificate if it is due. Works even
     /// if all certificates have expired. Fails only if it cannot start or is interrupted; other
     /// errors go to [`Renewal::missed`].
-    pub(crate) fn renew(
+    pub fn renew(
         &self,
         wanted: &RenewalRequest,
         on_step: StepCallback<'_>,
@@ -198,7 +198,7 @@ impl KeyManager<'_> {
     }
 
     /// Delivers changed credentials to the sidecars. Call this after the nodes have been updated.
-    pub(crate) fn deliver_to_sidecars(&self, on_step: StepCallback<'_>) -> Result<(), Failure> {
+    pub fn deliver_to_sidecars(&self, on_step: StepCallback<'_>) -> Result<(), Failure> {
         if !sidecars::are_deployed(self.cluster) && self.cluster.topology.sidecars.is_empty() {
             return Ok(());
         }
@@ -243,11 +243,7 @@ impl KeyManager<'_> {
     /// Renews all certificates of one kind, whether or not they are due. `role` selects the kind:
     /// the nodes' host certificates, the nodes' peer certificates, or the valid certificates of the
     /// people in the keys directory. Revoked certificates are not renewed.
-    pub(crate) fn renew_all(
-        &self,
-        role: CaRole,
-        on_step: StepCallback<'_>,
-    ) -> Result<Renewed, Failure> {
+    pub fn renew_all(&self, role: CaRole, on_step: StepCallback<'_>) -> Result<Renewed, Failure> {
         let (mut issuer, _) = self.issuer()?;
         issuer.prepare(Signing::All(role))?;
         issuer.merge()?;
@@ -300,8 +296,8 @@ impl KeyManager<'_> {
 mod tests {
     use super::super::test_cluster::{TestCluster, file, silent};
     use super::*;
-    use crate::transport::pki::identity;
-    use crate::wire::error::Code;
+    use paxos_ssh_interface::transport::pki::identity;
+    use paxos_ssh_interface::wire::error::Code;
 
     #[test]
     fn a_revoked_key_does_not_block_other_renewals() {

@@ -18,30 +18,30 @@ use crate::keys::newer::text_in;
 use crate::keys::repair::{Signer, Source, TrustRepair};
 use crate::keys::{ClusterKeys, Issuer};
 use crate::plan::step::{CaAction, Step};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::identity;
-use crate::transport::pki::trust_bundle::Bundle;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The command's name in the journal and in the hosts' locks.
-pub(crate) const REPAIR: &str = "keys repair";
+pub const REPAIR: &str = "keys repair";
 
 /// What a repair will do.
-pub(crate) struct Repair {
+pub struct Repair {
     pub(crate) trust: TrustRepair,
     /// The nodes that would refuse the repaired bundle, because they follow another root key.
     pub(crate) reset: Vec<String>,
     /// The users who need new files afterwards.
-    pub(crate) holders: Holders,
+    pub holders: Holders,
 }
 
 impl Repair {
     /// Describes the changes, one per line.
-    pub(crate) fn changes(&self) -> Vec<String> {
+    pub fn changes(&self) -> Vec<String> {
         let TrustRepair { created, dropped, taken_over, .. } = &self.trust;
         let mut lines = Vec::new();
         for role in created {
@@ -66,7 +66,7 @@ fn reset_step(node: &str) -> String {
 
 impl KeyManager<'_> {
     /// Reads the hosts and plans the repair, without changing anything.
-    pub(crate) fn plan_repair(&self, issuer: &Issuer) -> Result<Repair, Failure> {
+    pub fn plan_repair(&self, issuer: &Issuer) -> Result<Repair, Failure> {
         let nodes = self.cluster.named_nodes(&[])?;
         let mut repair = self.cluster.with_hosts(&nodes, |hosts| self.plan_for(issuer, hosts))?;
         self.must_agree_on_time()?;
@@ -147,7 +147,7 @@ impl KeyManager<'_> {
     }
 
     /// Carries out a repair, and releases the keys directory.
-    pub(crate) fn repair(
+    pub fn repair(
         &self,
         mut issuer: Issuer,
         repair: &Repair,
@@ -262,10 +262,10 @@ mod tests {
     use crate::keys::issued::Target;
     use crate::keys::issuer::ca_file;
     use crate::keys::tests::{issue, issuer, key_line};
-    use crate::transport::pki::bundle::{Ca, CaStage, fingerprint};
-    use crate::transport::pki::certify::{self, Certificate, PrivateKey};
-    use crate::transport::pki::revoked_names::RevokedName;
-    use crate::transport::pki::trust_bundle::Revocation;
+    use paxos_ssh_interface::transport::pki::bundle::{Ca, CaStage, fingerprint};
+    use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PrivateKey};
+    use paxos_ssh_interface::transport::pki::revoked_names::RevokedName;
+    use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
     use std::fs;
     use std::time::SystemTime;
 

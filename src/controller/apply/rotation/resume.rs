@@ -5,12 +5,12 @@ use super::delivery::Delivered;
 use super::rotate::{Goal, Rotated};
 use crate::facts::cluster::StepCallback;
 use crate::plan::step::{CaAction, Step};
-use crate::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 
 impl KeyManager<'_> {
     /// Delivers the newest trust bundle and certificates to every node, and continues any
     /// unfinished rotation of a CA or a node key.
-    pub(crate) fn resume(
+    pub fn resume(
         &self,
         goal: Goal,
         take_over: bool,

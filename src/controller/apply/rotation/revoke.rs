@@ -9,9 +9,9 @@ use crate::facts::cluster::StepCallback;
 use crate::keys::issued::{RevocationCause, Revoked, Target};
 use crate::keys::people::new_key_note;
 use crate::keys::{Issuer, KeysError, OPERATOR};
-use crate::transport::pki::identity::is_person_name;
-use crate::wire::error::Failure;
-use crate::wire::show::access::SIDECAR_PREFIX;
+use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
+use paxos_ssh_interface::transport::pki::identity::is_person_name;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
 /// Converts `error` to a `Failure`. If this keys directory has no record of the certificate to
@@ -37,7 +37,7 @@ impl KeyManager<'_> {
     ///
     /// The command locks the hosts against other runs of `paxos-ctl`. If `take_over` is set, it
     /// takes these locks even if another run holds them, for example a run that hangs.
-    pub(crate) fn revoke<'a>(
+    pub fn revoke<'a>(
         &self,
         target: &Target,
         cause: impl Into<RevocationCause<'a>>,
@@ -49,7 +49,7 @@ impl KeyManager<'_> {
 
     /// Delivers the revocation that [`Issuer::issue_narrower`] has signed for `cause`. A sidecar
     /// gets its new certificate first. The hosts must be locked.
-    pub(crate) fn deliver_narrowing(
+    pub fn deliver_narrowing(
         &self,
         issuer: &mut Issuer,
         name: &str,

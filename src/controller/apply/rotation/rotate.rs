@@ -38,8 +38,8 @@ use crate::keys::ClusterKeys;
 use crate::keys::ca_stages::Phase;
 use crate::keys::issuer::Issuer;
 use crate::plan::step::{CaAction, Step};
-use crate::transport::pki::bundle::CaRole;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
 
 /// Before a CA is dropped, a test read confirms that the cluster has a quorum. This is the timeout
@@ -48,7 +48,7 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The stage at which a rotation should stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal {
+pub enum Goal {
     /// All nodes accept the new CA.
     Learned,
     /// The new CA signs.
@@ -71,17 +71,17 @@ impl Goal {
 
 /// A rotation that has reached its goal, or has paused.
 #[derive(Debug, Clone)]
-pub(crate) struct Rotated {
-    pub(crate) role: CaRole,
-    pub(crate) phase: Phase,
+pub struct Rotated {
+    pub role: CaRole,
+    pub phase: Phase,
     /// People whose certificates were reissued. Their old certificates stop working once the old CA
     /// is dropped.
-    pub(crate) people: Vec<String>,
-    pub(crate) delivered: Vec<Delivered>,
+    pub people: Vec<String>,
+    pub delivered: Vec<Delivered>,
     /// The users who need new files before the rotation continues.
-    pub(crate) holders: Holders,
+    pub holders: Holders,
     /// Whether the rotation has stopped short of its goal, because of `holders`.
-    pub(crate) is_paused: bool,
+    pub is_paused: bool,
 }
 
 /// Returns the last stage in which users' old files still work, and the goal that stops there. The
@@ -169,7 +169,7 @@ fn steps(
 impl KeyManager<'_> {
     /// Returns the remaining steps of any unfinished rotation, followed by the steps of a new
     /// rotation for `role`. Returns no steps if the command would be refused.
-    pub(crate) fn plan_rotation(
+    pub fn plan_rotation(
         &self,
         CatchUp { keys, foreign_rotation, .. }: &CatchUp,
         role: Option<CaRole>,
@@ -210,7 +210,7 @@ impl KeyManager<'_> {
 
     /// Starts or continues a rotation of the `role` CA, and stops at `goal`. If a stage fails on a
     /// node, [`KeyManager::resume`] can continue later.
-    pub(crate) fn rotate(
+    pub fn rotate(
         &self,
         role: CaRole,
         goal: Goal,
@@ -238,7 +238,7 @@ impl KeyManager<'_> {
     }
 
     /// Returns to the old CA, unless a node may have dropped it already.
-    pub(crate) fn roll_back(&self, on_step: StepCallback<'_>) -> Result<Rotated, Failure> {
+    pub fn roll_back(&self, on_step: StepCallback<'_>) -> Result<Rotated, Failure> {
         let (mut issuer, report) = self.issuer()?;
         report.must_own_rotation()?;
         let under_way = issuer.keys().rotating()?;

@@ -12,7 +12,7 @@
 //!
 //! Every step is idempotent, so any operator who has the keys directory can resume an interrupted
 //! rotation. The record from step 1 marks the rotation as unfinished, and the certificates on the
-//! host show which key is in use (see [`node_key`](crate::transport::pki::node_key)).
+//! host show which key is in use (see [`node_key`](paxos_ssh_interface::transport::pki::node_key)).
 //!
 //! Another command, such as a certificate renewal, may run before the rotation is resumed. If the
 //! node has not switched yet, that command issues certificates for the old key. This is harmless,
@@ -29,8 +29,8 @@ use crate::keys::files::{parse_public, read_key, write_text};
 use crate::keys::issued::{Revoked, Target};
 use crate::keys::issuer::Issuer;
 use crate::keys::{ClusterKeys, KeysError};
-use crate::transport::pki::certify::{self, PublicKey};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fs;
 use std::time::{Instant, SystemTime};
 
@@ -41,12 +41,12 @@ pub(super) const REPLACED: &str = "replaced.pub";
 const REASON: &str = "replaced by another key of the node";
 
 /// A node whose key was replaced.
-pub(crate) struct Replaced {
+pub struct Replaced {
     /// The fingerprint of the node's new key.
-    pub(crate) key: String,
+    pub key: String,
     /// The revocation of the old key.
-    pub(crate) revoked: Revoked,
-    pub(crate) delivered: Vec<Delivered>,
+    pub revoked: Revoked,
+    pub delivered: Vec<Delivered>,
 }
 
 impl ClusterKeys {
@@ -59,11 +59,7 @@ impl ClusterKeys {
 impl KeyManager<'_> {
     /// Generates a new key on the node's host and revokes the old key, or continues an unfinished
     /// rotation. If a step fails, [`KeyManager::resume`] continues from there.
-    pub(crate) fn rotate_node(
-        &self,
-        name: &str,
-        on_step: StepCallback<'_>,
-    ) -> Result<Replaced, Failure> {
+    pub fn rotate_node(&self, name: &str, on_step: StepCallback<'_>) -> Result<Replaced, Failure> {
         let node = self.cluster.known_node(name)?;
         let (mut issuer, report) = self.issuer()?;
         report.must_own_rotation()?;

@@ -5,11 +5,11 @@
 //! as the owner of that directory, and uses that user's ssh settings.
 
 use crate::facts::cluster::Cluster;
-use crate::files::environment;
 use crate::host::agent::ownership;
 use crate::host::unit::{MARK, quoted};
 use crate::keys::KeysError;
 use crate::keys::files::write_text;
+use paxos_ssh_interface::files::environment;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(3600);
 const DELAY_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// The systemd directory for administrator-installed units.
-pub(crate) const UNIT_DIRECTORY: &str = "/etc/systemd/system";
+pub const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 
 /// A unit file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,18 +122,13 @@ fn quote_arg(text: &str) -> String {
 }
 
 /// Returns the cluster's renewal units. `more` holds extra arguments for `keys renew`.
-pub(crate) fn units_of(cluster: &Cluster, more: &[String]) -> [Unit; 2] {
+pub fn units_of(cluster: &Cluster, more: &[String]) -> [Unit; 2] {
     of_cluster(cluster, &RENEW, &["keys", "renew", "--yes"], more)
 }
 
 /// Returns the units that run `paxos-ctl backup` with the extra arguments `more` on the schedule
 /// `calendar`. `suffix` is appended to the unit names.
-pub(crate) fn backup_units(
-    cluster: &Cluster,
-    calendar: &str,
-    suffix: &str,
-    more: &[String],
-) -> [Unit; 2] {
+pub fn backup_units(cluster: &Cluster, calendar: &str, suffix: &str, more: &[String]) -> [Unit; 2] {
     let job =
         Job { name: "backup", suffix, description: "Back up", calendar, delay: Duration::ZERO };
     of_cluster(cluster, &job, &["backup"], more)
@@ -174,7 +169,7 @@ fn ansible_settings() -> String {
 }
 
 /// Writes units into a directory, and returns their paths.
-pub(crate) fn install(units: &[Unit], directory: &Path) -> Result<Vec<PathBuf>, KeysError> {
+pub fn install(units: &[Unit], directory: &Path) -> Result<Vec<PathBuf>, KeysError> {
     let write = |unit: &Unit| {
         let path = directory.join(&unit.name);
         write_text(&path, &unit.text).map(|()| path)

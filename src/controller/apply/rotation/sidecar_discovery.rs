@@ -7,8 +7,8 @@ use crate::facts::sidecars::Sidecar;
 use crate::host::sidecar::call::{SidecarState, Task};
 use crate::host::wait::in_parallel;
 use crate::keys::Issuer;
-use crate::transport::pki::bundle::CaRole;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// Looks on the hosts for the inventory's sidecars that have no record or no trusted certificate in
 /// this copy. Returns a warning for each one that may be installed, but could not be recorded.

@@ -21,9 +21,9 @@ use crate::host::sidecar::call::{Files, SidecarState, Task};
 use crate::host::sidecar::paths::CERTIFICATE;
 use crate::host::wait::in_parallel;
 use crate::keys::{ClusterKeys, Issuer, time_with_left};
-use crate::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
-use crate::transport::pki::rights::Rights;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::SystemTime;
 
 /// The sidecars for which an operation failed. Each entry is the name in the sidecar's certificate,
@@ -40,7 +40,7 @@ pub(crate) struct RenewedSidecars {
 }
 
 /// Returns whether any sidecar has been deployed from the cluster's keys directory.
-pub(crate) fn are_deployed(cluster: &Cluster) -> bool {
+pub fn are_deployed(cluster: &Cluster) -> bool {
     record::folder(cluster).is_dir()
 }
 

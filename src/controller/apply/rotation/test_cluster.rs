@@ -16,14 +16,14 @@ use crate::keys::issued::Target;
 use crate::keys::signers::nobody;
 use crate::keys::tests::{issuer, key_line};
 use crate::plan::planner::tests::three_nodes;
-use crate::transport::pki::trust_bundle::Bundle;
-use crate::transport::pki::{certify, identity};
-use crate::wire::build::OLDEST_RELEASE;
-use crate::wire::error::Failure;
-use crate::wire::show::report::{
+use paxos_ssh_interface::command::show::report::{
     BundleReport, CertificateReport, CertificatesReport, JsonId, StatusReport,
 };
-use paxos_ssh_protocol::internal::status::sample;
+use paxos_ssh_interface::internal::status::sample;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
+use paxos_ssh_interface::transport::pki::{certify, identity};
+use paxos_ssh_interface::wire::build::OLDEST_RELEASE;
+use paxos_ssh_interface::wire::error::Failure;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;

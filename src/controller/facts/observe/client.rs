@@ -3,19 +3,19 @@
 //! Nodes are queried concurrently, with a timeout. If a node does not respond, its result is an
 //! error message, and the other results are unaffected.
 
-use crate::client::endpoint::NodeEndpoint;
-use crate::client::ssh_config::Node;
 use crate::desired::NodeSpec;
 use crate::host::node_command::run_on_node;
 use crate::host::reach::run::CommandOutput;
 use crate::keys::{ClusterKeys, OPERATOR};
-use crate::transport::client::{ClientIdentity, Endpoint, HostCheck};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::PublicKey;
-use crate::transport::pki::identity::host_principal;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::access::AccessReport;
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_client::endpoint::NodeEndpoint;
+use paxos_ssh_client::ssh_config::Node;
+use paxos_ssh_interface::command::show::access::AccessReport;
+use paxos_ssh_interface::command::show::report::StatusReport;
+use paxos_ssh_interface::transport::client::{ClientIdentity, Endpoint, HostCheck};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::identity::host_principal;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -127,7 +127,7 @@ impl NodeClient {
     }
 
     /// Runs a future to completion on the client's runtime.
-    pub(crate) fn run<T>(&self, future: impl Future<Output = T>) -> T {
+    pub fn run<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
     }
 
@@ -150,7 +150,7 @@ impl NodeClient {
         interrupted
     }
 
-    pub(crate) fn endpoint(&self, node: &Contact) -> NodeEndpoint {
+    pub fn endpoint(&self, node: &Contact) -> NodeEndpoint {
         NodeEndpoint::Node(Box::new(self.node(node)))
     }
 
@@ -233,7 +233,7 @@ impl NodeClient {
 }
 
 /// Returns who may use each node that has responded.
-pub(crate) fn access_reports(
+pub fn access_reports(
     responses: &BTreeMap<String, NodeResponse>,
 ) -> BTreeMap<String, AccessReport> {
     let mut reports = BTreeMap::new();

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 /// A node whose membership, roles or address differ between the cluster and the inventory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Difference {
+pub struct Difference {
     name: String,
     /// The node's roles and address in the running cluster, or `None` if it is not a member.
     in_cluster: Option<String>,
@@ -23,7 +23,7 @@ pub(crate) fn between(running: &Membership, wanted: &Membership) -> Vec<Differen
 }
 
 /// Formats the differences as a table. Returns an empty string if there are no differences.
-pub(crate) fn to_table(differences: &[Difference]) -> String {
+pub fn to_table(differences: &[Difference]) -> String {
     if differences.is_empty() {
         return String::new();
     }
@@ -31,7 +31,9 @@ pub(crate) fn to_table(differences: &[Difference]) -> String {
         let or = |text: &Option<String>, none: &str| text.as_deref().unwrap_or(none).to_owned();
         [name.clone(), or(in_cluster, "not a member"), or(in_inventory, "not listed")]
     });
-    let table =
-        crate::wire::show::report::table(["NAME", "IN THE CLUSTER", "IN THE INVENTORY"], rows);
+    let table = paxos_ssh_interface::command::show::report::table(
+        ["NAME", "IN THE CLUSTER", "IN THE INVENTORY"],
+        rows,
+    );
     ctl_hint!("\nthe members differ from the inventory; see the steps: {}\n{table}", "plan")
 }

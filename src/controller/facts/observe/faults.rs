@@ -3,9 +3,9 @@
 
 use super::client::{NodeResponse, leader};
 use super::membership::Membership;
-use crate::paxos::members::margin::{Availability, Estimate, Impairment};
-use crate::wire::show::margin::{Cause, MemberFault};
-use crate::wire::show::report::{MemberReport, StatusReport};
+use paxos_ssh_core::paxos::members::margin::{Availability, Estimate, Impairment};
+use paxos_ssh_interface::command::show::margin::{Cause, MemberFault};
+use paxos_ssh_interface::command::show::report::{MemberReport, StatusReport};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The members of a cluster, and what is wrong with them.

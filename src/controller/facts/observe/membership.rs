@@ -4,9 +4,9 @@
 use super::client::NodeResponse;
 use crate::desired::{NodeSpec, Topology, role_names};
 use crate::facts::state::{ClusterState, KnownMember, KnownMembers};
-use crate::paxos::members::change::RoleSet;
-use crate::paxos::members::margin::Availability;
-use crate::wire::show::report::StatusReport;
+use paxos_ssh_core::paxos::members::change::RoleSet;
+use paxos_ssh_core::paxos::members::margin::Availability;
+use paxos_ssh_interface::command::show::report::StatusReport;
 use std::collections::BTreeMap;
 
 /// A node with its roles.
@@ -173,8 +173,8 @@ impl Membership {
 mod tests {
     use super::*;
     use crate::plan::planner::tests::{state, three_nodes};
-    use crate::wire::show::report::JsonId;
-    use paxos_ssh_protocol::internal::status::sample;
+    use paxos_ssh_interface::command::show::report::JsonId;
+    use paxos_ssh_interface::internal::status::sample;
 
     #[test]
     fn the_leader_says_which_acceptors_have_no_vote() {

@@ -5,8 +5,8 @@
 //! * `differences` compares those members with the inventory.
 //! * `starting` reads a node's startup progress from its log output.
 
-pub(crate) mod client;
-pub(crate) mod differences;
+pub mod client;
+pub mod differences;
 pub(crate) mod faults;
 pub mod membership;
 pub(crate) mod starting;

@@ -3,7 +3,7 @@
 //! A starting node does not respond to queries until it has loaded its write-ahead log and its
 //! newest snapshot. Meanwhile it logs the completed percentage to `paxos.log`.
 
-use crate::wire::start_lines::{READY, STARTS, STEPS};
+use paxos_ssh_interface::wire::start_lines::{READY, STARTS, STEPS};
 
 /// The number of lines to read from the end of the log file. A starting node logs its progress
 /// every ten seconds, so this covers about an hour.

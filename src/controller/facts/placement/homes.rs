@@ -19,7 +19,6 @@ use crate::facts::cluster::Cluster;
 use crate::facts::journal;
 use crate::facts::observe::client::NodeClient;
 use crate::facts::state::{REMOVED, STATE};
-use crate::files::environment;
 use crate::host::agent::ownership;
 use crate::host::found::OtherNode;
 use crate::host::wait::in_parallel;
@@ -27,10 +26,11 @@ use crate::host::{HostState, names, program};
 use crate::keys;
 use crate::keys::ca_stages::new_ca_file;
 use crate::keys::{issued, issuer};
-use crate::transport::pki::bundle::CaRole;
-use crate::transport::pki::certify::{self, PublicKey};
-use crate::transport::pki::{identity, no_follow};
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
+use paxos_ssh_interface::transport::pki::{identity, no_follow};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
@@ -188,7 +188,7 @@ pub(crate) fn recorded_directory(cluster: &Cluster, node: &str) -> Option<PathBu
 
 /// Changes the owner of root-owned files in the keys directory to the user who owns the directory.
 /// Running `paxos-ctl` under `sudo` creates such files.
-pub(crate) fn restore_keys_owner(cluster: &Cluster) {
+pub fn restore_keys_owner(cluster: &Cluster) {
     let names = key_names();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     ownership::restore_owner(&cluster.keys_dir, &names);

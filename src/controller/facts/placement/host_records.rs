@@ -9,7 +9,7 @@ use crate::facts::cluster::Cluster;
 use crate::host::connection::Connection;
 use crate::host::error::HostError;
 use crate::host::{HostState, NodePaths};
-use crate::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::certify;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::PathBuf;

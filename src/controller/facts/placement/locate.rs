@@ -14,8 +14,8 @@ use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths, Wanted, in_keys, names};
-use crate::transport::pki::certify::PublicKey;
-use crate::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::identity;
 use std::fmt;
 
 /// The owner of the files in a node's directory.

@@ -7,7 +7,7 @@
 //! * [`locate`] checks whether a node still exists at its recorded location.
 //! * [`mismatch`] finds a node whose host, login or data directory differs from the inventory.
 
-pub(crate) mod homes;
+pub mod homes;
 pub(crate) mod host_records;
 pub(crate) mod locate;
 pub(crate) mod mismatch;

@@ -6,11 +6,11 @@
 //! that systemd has started, and `become_daemon` otherwise.
 
 use super::logind;
-use crate::files::environment;
 use crate::host::names;
 use crate::host::wait::poll_until;
-use crate::transport::pki::certify;
-use crate::transport::pki::no_follow::Account;
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::no_follow::Account;
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use std::ffi::OsString;

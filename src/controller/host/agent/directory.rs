@@ -2,7 +2,7 @@
 
 use crate::host::probed::DirectoryState;
 use crate::host::{Layout, NodePaths, mount, system, unless_missing};
-use crate::transport::pki::no_follow::Account;
+use paxos_ssh_interface::transport::pki::no_follow::Account;
 use rustix::fs::{Access, access};
 use std::fs;
 use std::os::unix::fs::MetadataExt;

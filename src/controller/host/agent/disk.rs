@@ -4,7 +4,7 @@
 //! later check removes the file.
 
 use crate::host::probed::{Disk, Syncs};
-use crate::transport::pki::no_follow::Confined;
+use paxos_ssh_interface::transport::pki::no_follow::Confined;
 use rand::RngExt;
 use rustix::fs::statvfs;
 use std::fs::File;

@@ -2,15 +2,15 @@
 
 use super::command_link::CommandLink;
 use super::local::context;
-use crate::files::is_out_of_space;
 use crate::host::error::HostError;
 use crate::host::executable::CHUNK_BYTES;
 use crate::host::watch::Watched;
 use crate::host::{Layout, NodePaths, in_keys, mount, names, started, system};
-use crate::transport::pki::certify::{self, Certificate};
-use crate::transport::pki::identity::{BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE};
-use crate::transport::pki::no_follow::{self, Confined};
-use crate::transport::pki::node_key;
+use paxos_ssh_interface::files::is_out_of_space;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate};
+use paxos_ssh_interface::transport::pki::identity::{BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE};
+use paxos_ssh_interface::transport::pki::no_follow::{self, Confined};
+use paxos_ssh_interface::transport::pki::node_key;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};

@@ -5,23 +5,23 @@
 //! A node has a private socket in its data directory. In a system-wide installation, it also has a
 //! public socket under `ACCOUNTS_ROOT` for the host's other users.
 
-use crate::files::environment;
 use crate::host::sidecar::paths::{self as sidecar, SETTINGS as SIDECAR_SETTINGS};
 use crate::host::{names, system};
-use crate::wire::local::{ACCOUNTS_ROOT, SOCKET_NAME};
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::wire::local::{ACCOUNTS_ROOT, SOCKET_NAME};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 /// A cluster that has a node or a sidecar on this machine.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct InstalledCluster {
-    pub(crate) name: String,
+pub struct InstalledCluster {
+    pub name: String,
     /// The sockets to use, of which there is at least one. Those that exist come first.
-    pub(crate) sockets: Vec<PathBuf>,
+    pub sockets: Vec<PathBuf>,
 }
 
 /// Returns the clusters that are installed system-wide, followed by this user's local clusters.
-pub(crate) fn clusters() -> Vec<InstalledCluster> {
+pub fn clusters() -> Vec<InstalledCluster> {
     let [state, public, settings] = [system::STATE, ACCOUNTS_ROOT, system::SETTINGS].map(Path::new);
     let mut clusters = system_wide(state, public, settings);
     let [settings, run] = ["/etc", "/run"].map(|top| Path::new(top).join(sidecar::ACCOUNT));

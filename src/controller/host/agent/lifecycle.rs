@@ -17,7 +17,6 @@ use super::ownership::{self, restore_owner};
 use super::ports::SettingsOwner;
 use super::service::{self, Service};
 use super::systemd::{self, Systemd};
-use crate::files::home_path;
 use crate::host::error::HostError;
 use crate::host::process::Identity;
 use crate::host::remove::remove_known;
@@ -25,13 +24,14 @@ use crate::host::wait::poll_until;
 use crate::host::{
     Halt, Halted, Layout, NodePaths, names, process, started, system, unit, unless_missing,
 };
+use paxos_ssh_interface::files::home_path;
 use rustix::process::Signal;
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
-pub use crate::daemon::STOP_LIMIT;
+pub use paxos_ssh_server::daemon::STOP_LIMIT;
 
 /// How long to wait for a process to exit after SIGKILL. A process that is blocked on a failed disk
 /// can take longer.

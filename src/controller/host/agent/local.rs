@@ -10,7 +10,6 @@
 use super::ownership::{self, restore_owner};
 use super::remains::{SURVEY, survey};
 use super::{inspect, install, lifecycle, probe, test_listener, trial_login};
-use crate::files::is_out_of_space;
 use crate::host::error::HostError;
 use crate::host::interface::{FETCH, Host};
 use crate::host::lock::{Busy, LockOwner, Locks};
@@ -18,6 +17,7 @@ use crate::host::protocol::{Answer, Call};
 use crate::host::sidecar::actions;
 use crate::host::watch::Watched;
 use crate::host::{Layout, NodePaths, names, system};
+use paxos_ssh_interface::files::is_out_of_space;
 use std::error::Error;
 use std::io;
 use std::path::Path;

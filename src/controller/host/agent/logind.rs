@@ -8,7 +8,7 @@
 use super::systemd::Systemd;
 use crate::host::reach::capture::{CaptureError, capture};
 use crate::host::system::user_name;
-use crate::transport::pki::no_follow::Account;
+use paxos_ssh_interface::transport::pki::no_follow::Account;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;

@@ -13,7 +13,7 @@ use crate::host::process::user_of;
 use crate::host::system::{home_of, user_name};
 use crate::host::unit::is_low_port;
 use crate::host::{Layout, NodePaths};
-use crate::transport::pki::no_follow::{Account, Confined};
+use paxos_ssh_interface::transport::pki::no_follow::{Account, Confined};
 use std::os::unix::fs::{MetadataExt, chown, fchown};
 use std::path::{Path, PathBuf};
 use std::{fs, io};

@@ -8,7 +8,7 @@
 use crate::host::found::{OtherNode, PortHolder};
 use crate::host::process;
 use crate::host::system::user_name;
-use crate::transport::pki::no_follow;
+use paxos_ssh_interface::transport::pki::no_follow;
 use procfs_core::net::{TcpNetEntries, TcpState};
 use procfs_core::{ExplicitSystemInfo, FromReadSI};
 use serde::Deserialize;

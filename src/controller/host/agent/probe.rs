@@ -11,11 +11,11 @@ use super::directory::nearest;
 use super::inspect::find;
 use super::lifecycle::is_unit;
 use super::trial_login;
-use crate::config::Environment;
 use crate::host::error::HostError;
 use crate::host::mount::Mount;
 use crate::host::probed::{DirectoryState, Disk, IDENTITY_FILES, Probed, wall_clock};
 use crate::host::{Layout, NodePaths, unit};
+use paxos_ssh_server::config::Environment;
 use procfs_core::process::{LimitValue, Limits};
 use procfs_core::{FromRead, Meminfo};
 use rustix::process::{Resource, getrlimit};
@@ -112,7 +112,7 @@ fn libc() -> Option<String> {
 mod tests {
     use super::*;
     use crate::host::names;
-    use crate::transport::pki::identity;
+    use paxos_ssh_interface::transport::pki::identity;
     use std::net::TcpListener;
 
     #[test]

@@ -9,7 +9,7 @@ use crate::host::error::HostError;
 use crate::host::reach::pipe::{StderrCollector, TimedReader};
 use crate::host::wait::poll_until;
 use crate::host::{NodePaths, names, system};
-use crate::wire::agent_frame::read_frame;
+use paxos_ssh_interface::wire::agent_frame::read_frame;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -23,7 +23,7 @@ pub use crate::host::remains::{Remains, VOTES_BYTES_MAX};
 pub const SURVEY: &str = "survey-log";
 
 /// The hidden subcommand that reads the cluster version from a node's disk.
-pub(crate) const SURVEY_VERSION: &str = "survey-version";
+pub const SURVEY_VERSION: &str = "survey-version";
 
 /// The time limit for reading a log. A node reads the same log at startup, so this limit is the
 /// same as the startup timeout of a node in Kubernetes.
@@ -84,7 +84,7 @@ fn read_response<T: DeserializeOwned>(mut child: Child, limit: Duration) -> Resu
         _ if error.kind() == io::ErrorKind::TimedOut => {
             format!(
                 "the node's binary did not finish reading within {}",
-                crate::advice::rounded(limit)
+                paxos_ssh_interface::advice::rounded(limit)
             )
         }
         _ => format!("unexpected response from the node's binary: {error}"),

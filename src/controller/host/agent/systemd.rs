@@ -14,7 +14,7 @@ use crate::host::process::Identity;
 use crate::host::system::{self, SETTINGS};
 use crate::host::wait::poll_until;
 use crate::host::{unit, unless_missing};
-use crate::transport::pki::certify::{write_file, write_if_space};
+use paxos_ssh_interface::transport::pki::certify::{write_file, write_if_space};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;

@@ -17,11 +17,13 @@
 use crate::host::error::HostError;
 use crate::host::probed::{DIAL_TIMEOUT, Dial, Dialled, Outcome};
 use crate::host::{NodePaths, names};
-use crate::transport::client::{ClientIdentity, DialError, Endpoint, HostCheck, PROBE, dial};
-use crate::transport::pki::certify::{self, PrivateKey, PublicKey};
-use crate::transport::pki::identity::NodeKeys;
-use crate::transport::settings::Settings;
 use futures::stream::{self, StreamExt};
+use paxos_ssh_interface::transport::client::{
+    ClientIdentity, DialError, Endpoint, HostCheck, PROBE, dial,
+};
+use paxos_ssh_interface::transport::pki::certify::{self, PrivateKey, PublicKey};
+use paxos_ssh_interface::transport::pki::identity::NodeKeys;
+use paxos_ssh_interface::transport::settings::Settings;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::{Arc, LazyLock};
@@ -155,7 +157,8 @@ fn classify_error(error: &DialError, known: bool, may_log_in: bool) -> Outcome {
 /// Returns the source address that the kernel would use for a connection to `host`. Sends no
 /// packets to `host`.
 async fn source(host: &str, port: u16) -> Option<IpAddr> {
-    let looked_up = tokio::time::timeout(DIAL_TIMEOUT, crate::names::look_up(host, port));
+    let looked_up =
+        tokio::time::timeout(DIAL_TIMEOUT, paxos_ssh_interface::names::look_up(host, port));
     let address = *looked_up.await.ok()?.ok()?.first()?;
     let any: IpAddr = match address.ip() {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -170,7 +173,7 @@ async fn source(host: &str, port: u16) -> Option<IpAddr> {
 mod tests {
     use super::super::test_listener::TestListener;
     use super::*;
-    use crate::transport::pki::identity::host_principal;
+    use paxos_ssh_interface::transport::pki::identity::host_principal;
     use std::io::{Read, Write};
     use std::net::{Shutdown, TcpListener, TcpStream};
 
@@ -293,7 +296,7 @@ mod tests {
         event_loop().unwrap().block_on(async {
             let connection = dial(&endpoint, &identity, &Settings::default()).await.unwrap();
             if let Ok(mut channel) = connection.exec("paxos status").await {
-                use crate::transport::client::ChannelEvent::{Closed, Exit};
+                use paxos_ssh_interface::transport::client::ChannelEvent::{Closed, Exit};
                 let event = tokio::time::timeout(DIAL_TIMEOUT, channel.next()).await;
                 assert!(matches!(event, Ok(Closed(_) | Exit(1..))), "{event:?}");
             }

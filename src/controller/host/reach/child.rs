@@ -16,7 +16,7 @@
 //! that disconnects before logging in.
 
 use crate::host::wait::poll_until;
-use crate::transport::client::terminal::{self, Progress, TerminalLogin};
+use paxos_ssh_interface::transport::client::terminal::{self, Progress, TerminalLogin};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::ffi::OsStr;

@@ -9,7 +9,7 @@ use crate::host::pod::{KUBECTL, PROGRAM, Pod};
 use std::io;
 
 /// The hint for a missing `ssh`.
-pub(crate) const NO_CLIENT: &str = "install the OpenSSH client (the package openssh-client in \
+pub const NO_CLIENT: &str = "install the OpenSSH client (the package openssh-client in \
     Debian and Ubuntu, openssh-clients in Fedora), and make sure that it is on the PATH";
 
 /// The hint for a missing `kubectl`.

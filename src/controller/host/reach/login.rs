@@ -6,9 +6,9 @@
 //! configuration.
 
 use super::child::{ChildGuard, ignoring_sigint};
-use crate::files::environment;
-use crate::transport::client::config_text::{escape_tokens, matches_patterns};
-use crate::transport::client::unused_login::LoginAttempt;
+use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::transport::client::config_text::{escape_tokens, matches_patterns};
+use paxos_ssh_interface::transport::client::unused_login::LoginAttempt;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;

@@ -4,7 +4,7 @@
 //! data through a channel that buffers up to [`CHUNKS_MAX`] chunks. The thread exits when the pipe
 //! closes.
 
-use crate::wire::show::redact::without_private_keys;
+use paxos_ssh_interface::command::show::redact::without_private_keys;
 use std::collections::VecDeque;
 use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};

@@ -151,7 +151,7 @@ impl PodHost {
         next.ok_or_else(|| {
             failed(&format!(
                 "no node is running in the pod after {}: {last}",
-                crate::advice::rounded(RESTART_TIMEOUT)
+                paxos_ssh_interface::advice::rounded(RESTART_TIMEOUT)
             ))
         })
     }

@@ -16,7 +16,7 @@ use crate::host::sidecar::call::Task;
 use crate::host::wait::poll_until;
 use crate::host::watch::Watched;
 use crate::host::{Layout, NodePaths, names, system};
-use crate::wire::agent_frame::read_frame;
+use paxos_ssh_interface::wire::agent_frame::read_frame;
 use rand::RngExt;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -8,16 +8,16 @@ use super::paths::{ACCOUNT, SidecarPaths};
 use super::report::Report;
 use crate::host::connection::Connection;
 use crate::host::found::OtherBinary;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 /// An alias for the hidden subcommand that runs the agent, used for sidecar calls.
-pub(crate) const AGENT: &str = "become-sidecar-agent";
+pub const AGENT: &str = "become-sidecar-agent";
 
 /// The hidden subcommand that runs a sidecar under the built-in supervisor.
-pub(crate) const SUPERVISED_SIDECAR: &str = "become-sidecar";
+pub const SUPERVISED_SIDECAR: &str = "become-sidecar";
 
 /// The start of a comment line in the sidecar's settings file. The rest of the line is the Unix
 /// group that owns the sockets.
@@ -31,7 +31,7 @@ pub(crate) type Files = BTreeMap<String, String>;
 
 /// A request to operate on a sidecar. The response is a [`SidecarState`] or a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SidecarCall {
+pub struct SidecarCall {
     #[serde(skip)]
     pub(crate) connection: Connection,
     #[serde(rename = "place")]
@@ -73,7 +73,7 @@ pub(crate) enum Task {
 
 /// The part of a sidecar's configuration that takes a restart to change.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(crate) struct Setup {
+pub struct Setup {
     /// The text of the settings file.
     pub(crate) settings: String,
     /// The Unix group that owns the sockets and the token file. `None` selects the sidecar's own
@@ -103,7 +103,7 @@ pub(crate) struct GroupRecord {
 /// The state of a sidecar on its host. Each task fills in only the fields that are relevant to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct SidecarState {
+pub struct SidecarState {
     /// The sidecar's public key in OpenSSH format.
     pub(crate) key: Option<String>,
     /// The sidecar's `ssh_config`, `known_hosts` and certificate.
@@ -141,7 +141,7 @@ pub(crate) struct SidecarState {
     /// The lines that `Task::Log` requested.
     pub(crate) log: Vec<String>,
     /// The clusters among which the `paxos` command on the host chooses.
-    pub(crate) installed_clusters: Vec<String>,
+    pub installed_clusters: Vec<String>,
     /// Always true after an inspection. Without it, `paxos-ctl` 0.6.0 refuses to stop the sidecar.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) supports_stop: bool,

@@ -6,8 +6,8 @@
 
 use super::call::{CaWarning, SidecarState};
 use super::copies::CLIENT_CA;
-use crate::etcd::tls::{Pem, restrictions};
-use crate::etcd::x509::Restriction;
+use paxos_ssh_server::etcd::tls::{Pem, restrictions};
+use paxos_ssh_server::etcd::x509::Restriction;
 use std::path::Path;
 
 /// Returns the path of the file on the host from which the sidecar's client CA file is copied.

@@ -5,12 +5,12 @@
 
 use super::call::{CopyState, Setup};
 use super::paths::{KEY, SidecarPaths};
-use crate::etcd::members::USERS_MAX;
-use crate::etcd::replacement::{CertificateFile, checksum};
-use crate::etcd::tls::{self, Pem};
-use crate::files::encoding;
 use crate::host::unless_missing;
-use crate::transport::pki::no_follow::{Account, Confined};
+use paxos_ssh_interface::files::encoding;
+use paxos_ssh_interface::transport::pki::no_follow::{Account, Confined};
+use paxos_ssh_server::etcd::members::USERS_MAX;
+use paxos_ssh_server::etcd::replacement::{CertificateFile, checksum};
+use paxos_ssh_server::etcd::tls::{self, Pem};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;

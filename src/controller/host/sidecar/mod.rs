@@ -15,7 +15,7 @@
 //! cluster is never changed.
 
 pub(crate) mod actions;
-pub(crate) mod call;
+pub mod call;
 pub(crate) mod client_cas;
 pub(crate) mod copies;
 mod log;

@@ -8,7 +8,7 @@ use crate::host::connection::Connection;
 use crate::host::process::Identity;
 use crate::host::unit::{FILES_MAX, HARDENING, MARK, STOP_TIMEOUT};
 use crate::host::{Layout, NodePaths, names};
-use crate::wire::error::Code;
+use paxos_ssh_interface::wire::error::Code;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
@@ -34,7 +34,7 @@ pub(crate) const SOCKET: &str = "paxos.sock";
 pub(crate) const HTTP_SOCKET: &str = "http.sock";
 pub(crate) const ETCD_SOCKET: &str = "etcd.sock";
 /// The log file of a sidecar that does not run under systemd.
-pub(crate) const LOG: &str = crate::telemetry::log_file::SIDECAR_LOG;
+pub(crate) const LOG: &str = paxos_ssh_server::telemetry::log_file::SIDECAR_LOG;
 pub(crate) const PID: &str = "sidecar.pid";
 
 /// The sidecar's files, in the order in which they are deleted when the sidecar is removed. The
@@ -57,7 +57,7 @@ pub(crate) const ALL: [&str; 13] = [
 
 /// Identifies a sidecar and the locations of its files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SidecarPaths {
+pub struct SidecarPaths {
     /// The name of the sidecar's host in the inventory.
     pub(crate) name: String,
     pub(crate) cluster: String,
@@ -69,7 +69,7 @@ pub(crate) struct SidecarPaths {
 }
 
 impl SidecarPaths {
-    pub(crate) fn is_system_wide(&self) -> bool {
+    pub fn is_system_wide(&self) -> bool {
         self.directory.is_none()
     }
 

@@ -2,8 +2,8 @@
 
 use super::copies::{CERT, CLIENT_CA, CLIENT_CRL};
 use super::paths::{HTTP_SOCKET, SidecarPaths};
-use crate::transport::pki::certify::Certificate;
-use crate::transport::pki::no_follow::Confined;
+use paxos_ssh_interface::transport::pki::certify::Certificate;
+use paxos_ssh_interface::transport::pki::no_follow::Confined;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

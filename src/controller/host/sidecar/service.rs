@@ -11,7 +11,7 @@ use crate::host::agent::service::{self, Service};
 use crate::host::agent::systemd::Systemd;
 use crate::host::process::Identity;
 use crate::host::{system, unless_missing};
-use crate::transport::pki::no_follow::{Account, Confined};
+use paxos_ssh_interface::transport::pki::no_follow::{Account, Confined};
 use rand::RngExt;
 use std::os::unix::fs::{PermissionsExt, lchown};
 use std::process::Command;
@@ -146,7 +146,7 @@ pub(crate) fn remove(paths: &SidecarPaths) -> io::Result<()> {
 }
 
 struct Sidecar<'a> {
-    paths: &'a SidecarPaths,
+    pub paths: &'a SidecarPaths,
     group: &'a str,
     account: Option<Account>,
 }

@@ -10,8 +10,8 @@
 //! systems.
 
 use super::latencies::Latencies;
-use crate::wire::error::Failure;
 use futures::stream::{FuturesUnordered, StreamExt};
+use paxos_ssh_interface::wire::error::Failure;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -249,7 +249,7 @@ async fn send_when_due<C: Client + Clone>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::error::Code;
+    use paxos_ssh_interface::wire::error::Code;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     /// A fake client that responds immediately, except during a stall from `from` until `to`.

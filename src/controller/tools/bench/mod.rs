@@ -12,18 +12,20 @@ pub mod latencies;
 pub mod loops;
 pub mod report;
 
-use crate::advice::rounded;
-use crate::client::cluster::Cluster as ClusterClient;
-use crate::client::ssh_config::Node;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::observe::client::Contact;
-use crate::wire::client_request::{At, Attach, Condition, Detail, Request, Response, Scan};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::Page;
-use crate::wire::words::request::{Consistency, TIMEOUT_DEFAULT};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use loops::{Client, Kind, Load, Measured, closed_loop, open_loop};
+use paxos_ssh_client::cluster::Cluster as ClusterClient;
+use paxos_ssh_client::ssh_config::Node;
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::command::show::answer::Page;
+use paxos_ssh_interface::command::words::request::{Consistency, TIMEOUT_DEFAULT};
+use paxos_ssh_interface::wire::client_request::{
+    At, Attach, Condition, Detail, Request, Response, Scan,
+};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use report::{BenchReport, LeftKeys};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -131,7 +133,7 @@ impl Client for BenchClient {
 ///
 /// # Errors
 /// Fails if a client cannot connect, the keys cannot be written, or no request succeeds.
-pub(crate) fn run(
+pub fn run(
     cluster: &Cluster,
     names: &[String],
     options: &BenchOptions,
@@ -175,7 +177,7 @@ pub(crate) fn run(
 ///
 /// # Errors
 /// Fails if the cluster is unreachable or a delete fails.
-pub(crate) fn clean_up(
+pub fn clean_up(
     cluster: &Cluster,
     names: &[String],
     on_step: StepCallback<'_>,

@@ -3,7 +3,7 @@
 use super::BenchOptions;
 use super::latencies::Latencies;
 use super::loops::{Counted, Measured};
-use crate::wire::error::Failure;
+use paxos_ssh_interface::wire::error::Failure;
 use serde::Serialize;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -254,7 +254,7 @@ fn readable(seconds: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::error::Code;
+    use paxos_ssh_interface::wire::error::Code;
 
     fn report(rate: Option<u32>, took: u64) -> BenchReport {
         let mut measured = Measured { took: Duration::from_secs(took), ..Measured::default() };

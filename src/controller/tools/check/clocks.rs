@@ -2,7 +2,7 @@
 
 use super::report::{Grade, Row, span};
 use crate::host::examine::Examined;
-use crate::transport::pki::certify::BACKDATE;
+use paxos_ssh_interface::transport::pki::certify::BACKDATE;
 use std::time::Duration;
 
 /// The clock skew above which the check warns. The logs of several nodes are merged by timestamp,

@@ -29,5 +29,5 @@ pub(crate) mod clocks;
 pub(crate) mod links;
 pub(crate) mod machine;
 pub(crate) mod occupied;
-pub(crate) mod preflight;
+pub mod preflight;
 pub mod report;

@@ -10,7 +10,7 @@ use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
 use crate::keys::ClusterKeys;
 use crate::plan::blocker::{Blocker, blocker};
-use crate::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
 
 /// Checks that the node can listen on its port. `refused` is the error, if any, from starting a
 /// test listener on that port.
@@ -109,8 +109,8 @@ mod tests {
     use crate::host::found::PortHolder;
     use crate::keys::tests::new_keys;
     use crate::plan::planner::tests::{state, three_nodes};
-    use crate::transport::pki::bundle::CaRole;
-    use crate::transport::pki::certify;
+    use paxos_ssh_interface::transport::pki::bundle::CaRole;
+    use paxos_ssh_interface::transport::pki::certify;
 
     #[test]
     fn a_port_is_free_or_held_by_the_node_or_by_another_process() {

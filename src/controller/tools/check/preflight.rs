@@ -21,9 +21,9 @@ use crate::host::error::HostError;
 use crate::host::examine::{Examined, Unexamined};
 use crate::host::probed::{Dial, Disk};
 use crate::host::wait::in_parallel;
-use crate::transport::pki::certify;
-use crate::transport::pki::identity::host_principal;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::transport::pki::identity::host_principal;
+use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, Instant};
 
 /// How long after the start of the test listeners a test login may still begin. A *test listener*
@@ -42,7 +42,7 @@ type TriedFrom<'a> = Vec<(&'a str, DialResults)>;
 
 /// Checks every host and returns the report. Host problems appear in the report; this fails if the
 /// controller's own files cannot be read.
-pub(crate) fn check(cluster: &Cluster, on_step: StepCallback<'_>) -> Result<Report, Failure> {
+pub fn check(cluster: &Cluster, on_step: StepCallback<'_>) -> Result<Report, Failure> {
     let keys = cluster.open_keys()?;
     let state = cluster.state()?;
     let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
@@ -141,7 +141,7 @@ fn dial_of(node: &NodeSpec, cluster: &str, ca_keys: Vec<String>) -> Dial {
 /// Tests only the logins between hosts (the `link` check), on a cluster whose nodes are running,
 /// and returns the failures. Skips pairs of nodes that share a host, and pairs in which neither
 /// node is a proposer, acceptor or learner.
-pub(crate) fn failed_links(cluster: &Cluster) -> Result<Vec<Row>, Failure> {
+pub fn failed_links(cluster: &Cluster) -> Result<Vec<Row>, Failure> {
     let keys = cluster.open_keys()?;
     let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
     let ca_keys: Vec<String> = ca_keys.map(|key| certify::public_line(&key)).collect();

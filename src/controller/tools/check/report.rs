@@ -1,7 +1,7 @@
 //! The output of `paxos-ctl check`, as a table or as JSON.
 
 use crate::host::error::HostError;
-use crate::wire::show::report::table;
+use paxos_ssh_interface::command::show::report::table;
 use serde::Serialize;
 use std::cmp::Reverse;
 

@@ -5,7 +5,7 @@ use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{QUERY_TIMEOUT, access_reports};
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, Wanted, names};
-use crate::wire::show::access::AccessReport;
+use paxos_ssh_interface::command::show::access::AccessReport;
 use std::collections::BTreeMap;
 
 type Reports = BTreeMap<String, AccessReport>;

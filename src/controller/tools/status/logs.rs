@@ -6,16 +6,16 @@
 //! indefinitely. The order is based on the nodes' wall clocks, and is used only for display.
 
 use super::sidecar_logs::{Followed, SidecarLog};
-use crate::client::endpoint::{ChannelEvent, NodeEndpoint};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::facts::placement::homes::must_be_here;
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::event::{Moment, ProtocolEvent};
-use crate::wire::words::logs::LOG_LINES_MAX;
+use paxos_ssh_client::endpoint::{ChannelEvent, NodeEndpoint};
+use paxos_ssh_interface::command::show::event::{Moment, ProtocolEvent};
+use paxos_ssh_interface::command::words::logs::LOG_LINES_MAX;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -85,7 +85,7 @@ pub enum LogsEnd {
 }
 
 /// Returns the last lines of each node's log. Fails if a log is unreadable or all logs are empty.
-pub(crate) fn last_lines(
+pub fn last_lines(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
     lines: usize,
@@ -106,7 +106,7 @@ pub(crate) fn last_lines(
 
 /// Passes the lines of `nodes` to `show` in time order, until `show` returns false. In follow mode,
 /// the lines of `sidecars` are merged in. Fails if no node's log can be read.
-pub(crate) fn merged_logs(
+pub fn merged_logs(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
     sidecars: &[SidecarLog],

@@ -6,10 +6,10 @@
 
 mod access;
 pub(crate) mod advice;
-pub(crate) mod logs;
+pub mod logs;
 pub(crate) mod overview;
-pub(crate) mod sidecar_logs;
-pub(crate) mod sidecars;
+pub mod sidecar_logs;
+pub mod sidecars;
 
 use super::status::advice::advise;
 use crate::desired::NodeSpec;
@@ -30,8 +30,8 @@ use crate::host::wait::in_parallel;
 use crate::host::{HostState, NodePaths};
 use crate::plan::planner::plan_nodes;
 use crate::plan::scale::scaled;
-use crate::wire::error::{Code, Failure};
 use overview::{Observed, Overview, overview};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
 
 /// Each host's state, or the error from inspecting it, by node name.
@@ -50,11 +50,11 @@ fn reached<'a>(
 }
 
 /// The node-related output of `paxos-ctl status`.
-pub(crate) struct Status {
-    pub(crate) overview: Overview,
+pub struct Status {
+    pub overview: Overview,
     /// Where the cluster's members differ from the inventory.
-    pub(crate) differences: Vec<Difference>,
-    pub(crate) responses: BTreeMap<String, NodeResponse>,
+    pub differences: Vec<Difference>,
+    pub responses: BTreeMap<String, NodeResponse>,
 }
 
 /// Collects the status of all hosts and nodes, with a five-second timeout for nodes. Works even if
@@ -62,7 +62,7 @@ pub(crate) struct Status {
 ///
 /// Fails if nodes may be running but the operator's credentials are unusable, because the nodes'
 /// health cannot be queried.
-pub(crate) fn gather(cluster: &Cluster) -> Result<Status, Failure> {
+pub fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     let nodes = cluster.named_nodes(&[])?;
     let mut seen = Observed { found: inspect_hosts(cluster), ..Observed::default() };
     if let Ok(Some(keys)) = cluster.open_keys() {
@@ -170,7 +170,7 @@ fn inspect_hosts(cluster: &Cluster) -> HostStates {
 }
 
 /// Returns whether any trace of the cluster exists, locally or on its hosts.
-pub(crate) fn is_known(cluster: &Cluster) -> bool {
+pub fn is_known(cluster: &Cluster) -> bool {
     exists(cluster, &inspect_hosts(cluster))
 }
 

@@ -8,8 +8,10 @@ use crate::facts::observe::faults::has_quorum;
 use crate::facts::placement::homes::Elsewhere;
 use crate::host::HostState;
 use crate::plan::Blocker;
-use crate::wire::error::Failure;
-use crate::wire::show::report::{HISTORIES_RUNBOOK, JsonId, StatusReport, status_exit, table};
+use paxos_ssh_interface::command::show::report::{
+    HISTORIES_RUNBOOK, JsonId, StatusReport, status_exit, table,
+};
+use paxos_ssh_interface::wire::error::Failure;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -417,7 +419,7 @@ mod tests {
     use crate::host::found::{OtherNode, PortHolder};
     use crate::plan::blocker::Attribute;
     use crate::plan::planner::tests::three_nodes;
-    use paxos_ssh_protocol::internal::status::sample;
+    use paxos_ssh_interface::internal::status::sample;
 
     /// Returns observations of three deployed nodes. Only the nodes in `running` have a process.
     fn seen(
@@ -487,8 +489,11 @@ mod tests {
     fn the_advice_is_what_deploy_would_say() {
         let lost = || Blocker::LogLost("n2".to_owned());
         let changed = Blocker::Changed("n1".to_owned(), Attribute::Id);
-        let damaged =
-            Failure::new(crate::wire::error::Code::BadSettings, "it is damaged", "fix it");
+        let damaged = Failure::new(
+            paxos_ssh_interface::wire::error::Code::BadSettings,
+            "it is damaged",
+            "fix it",
+        );
         let table = [
             (&["n1", "n3"][..], Ok(vec![lost()]), lost().hint()),
             (&["n1", "n3"], Ok(vec![]), "start the stopped nodes: paxos-ctl start".to_owned()),

@@ -5,7 +5,7 @@ use crate::facts::sidecars::Sidecar;
 use crate::host::interface::Host;
 use crate::host::sidecar::call::{SidecarState, Task};
 use crate::keys::ClusterKeys;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ const WINDOW_LINES: usize = 1000;
 
 /// The log of one sidecar.
 #[derive(Clone)]
-pub(crate) struct SidecarLog {
-    pub(crate) sidecar: Sidecar,
+pub struct SidecarLog {
+    pub sidecar: Sidecar,
     keys: Option<Arc<ClusterKeys>>,
     host: Arc<dyn Host>,
 }
@@ -38,13 +38,13 @@ pub(super) struct ReadError {
 }
 
 impl SidecarLog {
-    pub(crate) fn of(cluster: &Cluster, sidecars: Vec<Sidecar>) -> Vec<SidecarLog> {
+    pub fn of(cluster: &Cluster, sidecars: Vec<Sidecar>) -> Vec<SidecarLog> {
         let keys = cluster.open_keys().ok().flatten().map(Arc::new);
         let log = |sidecar| SidecarLog { sidecar, keys: keys.clone(), host: cluster.host.clone() };
         sidecars.into_iter().map(log).collect()
     }
 
-    pub(crate) fn last_lines(&self, lines: usize) -> Result<Vec<String>, Failure> {
+    pub fn last_lines(&self, lines: usize) -> Result<Vec<String>, Failure> {
         self.read(lines).map_err(|error| error.failure)
     }
 

@@ -7,8 +7,8 @@ use crate::facts::sidecars::Sidecar;
 use crate::host::sidecar::call::{SidecarState, Task};
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
-use crate::wire::error::Failure;
-use crate::wire::show::report::table;
+use paxos_ssh_interface::command::show::report::table;
+use paxos_ssh_interface::wire::error::Failure;
 use serde::Serialize;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -16,7 +16,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const SECONDS_MAX: u64 = 253_402_300_799;
 
 #[derive(Debug, Serialize)]
-pub(crate) struct SidecarStatus {
+pub struct SidecarStatus {
     name: String,
     health: &'static str,
     /// Why the sidecar is not ready.
@@ -38,7 +38,7 @@ pub(crate) struct SidecarStatus {
 }
 
 /// Returns the status of every sidecar.
-pub(crate) fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
+pub fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
     let all = Sidecar::all(cluster)?;
     let keys = cluster.open_keys().ok().flatten();
     Ok(in_parallel(&all, |sidecar| {
@@ -48,7 +48,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
 
 /// Returns whether any sidecar is waiting for an etcd import. Queries only the sidecars that were
 /// reachable according to `facts`.
-pub(crate) fn any_awaits_import(cluster: &Cluster, facts: &Facts) -> bool {
+pub fn any_awaits_import(cluster: &Cluster, facts: &Facts) -> bool {
     let reached = Vec::from_iter(facts.sidecars.iter().flatten().filter(|it| it.found.is_ok()));
     let keys = cluster.open_keys().ok().flatten();
     let found =
@@ -113,7 +113,7 @@ fn describe(
 }
 
 /// Formats the statuses as a table, followed by errors and warnings.
-pub(crate) fn to_table(all: &[SidecarStatus]) -> String {
+pub fn to_table(all: &[SidecarStatus]) -> String {
     let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let rows = all.iter().map(|one| {
         [

@@ -11,7 +11,7 @@
 mod parse;
 mod recorded;
 mod run_lock;
-pub(crate) mod streams;
+pub mod streams;
 mod traces;
 pub mod transfer;
 pub mod verdict;
@@ -19,8 +19,8 @@ pub mod verdict;
 use crate::facts::observe::client::{NodeResponse, QUERY_TIMEOUT, ROUND_TRIP, leader};
 use crate::facts::observe::membership::Membership;
 use crate::host::wait::{becomes_true, poll_until};
-use crate::wire::words::logs::LOG_LINES_MAX;
 use parse::{elections, recording, status};
+use paxos_ssh_interface::command::words::logs::LOG_LINES_MAX;
 use recorded::{Mark, Recording, after, mark, reaches};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 //!
 //! Events are ordered by their per-node sequence numbers, never by timestamps.
 
-use crate::wire::show::event::{Moment, ProtocolEvent};
+use paxos_ssh_interface::command::show::event::{Moment, ProtocolEvent};
 
 /// The number of characters of an invalid line that an error message quotes.
 const LINE_SHOWN: usize = 160;
@@ -103,7 +103,7 @@ pub fn uncovered<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::show::event::{Direction, What};
+    use paxos_ssh_interface::command::show::event::{Direction, What};
 
     fn learned(at: u64, first: u64, last: u64) -> ProtocolEvent {
         ProtocolEvent {

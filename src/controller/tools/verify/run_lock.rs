@@ -1,11 +1,11 @@
 //! Makes concurrent runs of `paxos-ctl verify` take turns, by means of a lock in the cluster.
 //! Otherwise one run would change the leader, or delete keys, in the middle of another's checks.
 
-use crate::advice::rounded;
-use crate::client::endpoint::{ChannelEvent, CommandStream, NodeEndpoint};
 use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT, leader};
 use crate::host::wait::poll_until;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_client::endpoint::{ChannelEvent, CommandStream, NodeEndpoint};
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 

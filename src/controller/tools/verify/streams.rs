@@ -9,10 +9,6 @@ use super::run_lock::RunLock;
 use super::transfer::Timed;
 use super::verdict::{NodeCommand, Verdict};
 use super::{Ask, Interrupted, Nodes, Pace, ResultsUnderLoad, Stream, verify};
-use crate::advice::rounded;
-use crate::client::endpoint::{
-    ChannelEvent, CommandStream, NodeEndpoint, StreamInput, StreamOutput,
-};
 use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
 use crate::facts::observe::client::{Contact, NodeClient, QUERY_TIMEOUT, ROUND_TRIP};
@@ -20,7 +16,11 @@ use crate::facts::observe::membership::Membership;
 use crate::host::node_command::run_on_node;
 use crate::host::reach::run::CommandOutput;
 use crate::plan::scale::scaled;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_client::endpoint::{
+    ChannelEvent, CommandStream, NodeEndpoint, StreamInput, StreamOutput,
+};
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use rand::RngExt;
 use serde::Deserialize;
 use std::cell::{Cell, RefCell};
@@ -60,7 +60,7 @@ const BURST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Runs all eight checks of `paxos-ctl verify` against a live cluster. If `passive` is set, skips
 /// the checks that change the leader. Fails if the operator's credentials are unusable or the user
 /// interrupts.
-pub(crate) fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
+pub fn verify_running(cluster: &Cluster, passive: bool) -> Result<Vec<Verdict>, Failure> {
     let contacts = cluster.topology.nodes.iter().map(Contact::of);
     let client = cluster.node_client()?;
     let wanted = wanted_members(cluster, &client)?;

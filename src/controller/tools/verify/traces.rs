@@ -11,8 +11,8 @@ use super::recorded::{Mark, Recording, after, uncovered};
 use super::verdict::{Check, Findings, NodeCommand, Verdict, ms};
 use crate::facts::observe::client::NodeResponse;
 use crate::facts::observe::membership::Membership;
-use crate::wire::show::event::{Direction, ProtocolEvent, What};
-use crate::wire::show::report::JsonId;
+use paxos_ssh_interface::command::show::event::{Direction, ProtocolEvent, What};
+use paxos_ssh_interface::command::show::report::JsonId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns whether the event has this direction and type.

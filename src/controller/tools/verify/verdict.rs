@@ -6,8 +6,8 @@
 
 use crate::facts::observe::client::NodeResponse;
 use crate::facts::observe::membership::{MemberRoles, Membership};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::report::{StatusReport, table};
+use paxos_ssh_interface::command::show::report::{StatusReport, table};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -8,10 +8,10 @@ use super::lines::{InputLine, Lines};
 use super::window::Batch;
 use crate::api::load::size::INLINE_REQUEST_BYTES_MAX;
 use crate::api::node::Backend;
+use crate::network::server::session::Stdin;
 use crate::tenants::buffers::Reservation;
-use crate::transport::server::session::Stdin;
-use crate::wire::words::line::ParsedCommand;
-use crate::wire::words::request::{LINE_BYTES_MAX, Verb};
+use paxos_ssh_interface::command::words::line::ParsedCommand;
+use paxos_ssh_interface::command::words::request::{LINE_BYTES_MAX, Verb};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

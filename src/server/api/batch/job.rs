@@ -2,13 +2,13 @@
 
 use super::lines::InputLine;
 use crate::api::load::size;
-use crate::files::encoding;
-use crate::wire::client_request::{Op, Request, Txn};
-use crate::wire::error::{Code, Failure};
-use crate::wire::show::answer::LineId;
-use crate::wire::words::line::{self, ParsedCommand};
-use crate::wire::words::request::{self, LINE_BYTES_MAX, Verb};
-use crate::wire::words::txn::{at, encoding_failure};
+use paxos_ssh_interface::command::show::answer::LineId;
+use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
+use paxos_ssh_interface::command::words::request::{self, LINE_BYTES_MAX, Verb};
+use paxos_ssh_interface::command::words::txn::{at, encoding_failure};
+use paxos_ssh_interface::files::encoding;
+use paxos_ssh_interface::wire::client_request::{Op, Request, Txn};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// The options of a batch.

@@ -4,7 +4,7 @@
 //! leaves line breaks as they are, and the lines of such a value must not run as requests. The
 //! rules for quotes are those of `wire::words::split`.
 
-use crate::wire::words::operands::BOM;
+use paxos_ssh_interface::command::words::operands::BOM;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum State {

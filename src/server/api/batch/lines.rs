@@ -1,8 +1,8 @@
 //! Splits the input of `paxos batch` into lines, and truncates lines that exceed the length limit.
 
 use super::line_ends::LineEnds;
-use crate::files::encoding::Decoder;
-use crate::wire::words::request::LINE_BYTES_MAX;
+use paxos_ssh_interface::command::words::request::LINE_BYTES_MAX;
+use paxos_ssh_interface::files::encoding::Decoder;
 
 /// How many bytes of an overlong line are kept. A line may begin with an ID that the client chose.
 /// The kept bytes include that ID, so that the error response can quote it.

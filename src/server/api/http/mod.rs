@@ -16,13 +16,13 @@ pub(crate) mod peer;
 pub(crate) mod preferences;
 
 use super::connections::Connections;
-use crate::files::descriptors::{self, Priority};
 use crate::telemetry::throttle::throttled;
 use crate::tenants::memory::Account;
 use body::DeferredBody;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 pub use hyper::{HeaderMap, Method, StatusCode, header};
+use paxos_ssh_interface::files::descriptors::{self, Priority};
 use peer::Peer;
 use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle};
 use std::future::Future;

@@ -3,13 +3,13 @@
 //! whether it is a lease renewal.
 
 use super::size::INLINE_REQUEST_BYTES_MAX;
-use crate::store::request::Effect;
 use crate::tenants::buffers::{ConnectionBudget, Reservation};
-use crate::wire::error::{Code, Failure};
-use crate::wire::frame::{Frame, FrameDecoder, FrameKind};
-use crate::wire::rpc::{self, RequestFrame};
-use crate::wire::rpc_size;
 use bytes::Bytes;
+use paxos_ssh_core::store::request::Effect;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::frame::{Frame, FrameDecoder, FrameKind};
+use paxos_ssh_interface::wire::rpc::{self, RequestFrame};
+use paxos_ssh_interface::wire::rpc_size;
 
 /// An upper bound on the frame size of a lease renewal.
 const RENEWAL_BYTES_MAX: usize = 64;

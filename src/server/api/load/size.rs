@@ -1,9 +1,9 @@
 //! Estimates how much memory a request or response uses. The estimate also serves as a measure of
 //! the CPU time needed to parse the request or encode the response.
 
-use crate::store::request::{Request, Response};
-use crate::store::txn::OpResult;
-use crate::wire::show::answer::{CommandResult, Page};
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_core::store::txn::OpResult;
+use paxos_ssh_interface::command::show::answer::{CommandResult, Page};
 
 /// The fixed memory overhead of each element of a request, and of each key in a response.
 pub(in crate::api) const ITEM_BYTES: usize = 192;

@@ -15,16 +15,16 @@ mod credentials;
 use super::connections::Connections;
 use super::http::Listener;
 use super::socket::{Access, Socket, SocketError};
-use crate::files::descriptors::{self, Priority};
-use crate::store::leases::scope::LoginName;
-use crate::telemetry::log::debug;
+use crate::network::server::Sessions;
+use crate::network::server::session::{ExecRequest, ExecSession, OutputEvent};
 use crate::telemetry::throttle::throttled;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::tenants::buffers::ConnectionBudget;
-use crate::transport::pki::identity::Principal;
-use crate::transport::server::Sessions;
-use crate::transport::server::session::{ExecRequest, ExecSession, OutputEvent};
-use crate::wire::local::{
+use paxos_ssh_core::store::leases::scope::LoginName;
+use paxos_ssh_interface::files::descriptors::{self, Priority};
+use paxos_ssh_interface::log::debug;
+use paxos_ssh_interface::transport::pki::identity::Principal;
+use paxos_ssh_interface::wire::local::{
     HEADER_BYTES, PieceKind, SOCKET_NAME, claim_header, parse_claim_header, parse_piece_header,
     piece_header,
 };

@@ -5,10 +5,10 @@
 //! does so only when the page has been handed to the connection. The pages therefore stay in order,
 //! and the channel holds at most one for each watch.
 
-use crate::store::events::Poll;
-use crate::store::request::Response;
-use crate::wire::error::Failure;
-use crate::wire::rpc::Credit;
+use paxos_ssh_core::store::events::Poll;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::wire::error::Failure;
+use paxos_ssh_interface::wire::rpc::Credit;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -3,14 +3,14 @@
 use super::push::{Push, Pushes};
 use crate::api::alarm::Alarm;
 use crate::api::load::{self, size::Size};
-use crate::store::events::Position;
-use crate::store::request::Response;
+use crate::network::server::session::Output;
 use crate::tenants::buffers::Reservation;
-use crate::transport::server::session::Output;
-use crate::wire::client_request::ClientRequest;
-use crate::wire::error::Failure;
-use crate::wire::rpc;
 use bytes::Bytes;
+use paxos_ssh_core::store::events::Position;
+use paxos_ssh_core::store::request::Response;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::error::Failure;
+use paxos_ssh_interface::wire::rpc;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 

@@ -5,10 +5,10 @@
 
 use crate::config::tenant_name;
 use crate::config::tenants::Rate;
-use crate::store::leases::filter::LeaseCount;
 use crate::tenants::Tenant;
 use crate::tenants::activity::TenantStats;
-use crate::wire::show::users::{RateLimit, UserRow, UsersReport};
+use paxos_ssh_core::store::leases::filter::LeaseCount;
+use paxos_ssh_interface::command::show::users::{RateLimit, UserRow, UsersReport};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -5,15 +5,15 @@
 use super::census::Census;
 use crate::api::node::Backend;
 use crate::api::status;
+use crate::network::peers::PeerAddress;
+use crate::network::peers::samples::SampleLinks;
 use crate::node::observe::status::{MemberStatus, PeerState};
 use crate::telemetry::histogram::Histogram;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::recent::Recent;
 use crate::top::report::{Latencies, ROWS_MAX, Sample};
-use crate::transport::peers::PeerAddress;
-use crate::transport::peers::samples::SampleLinks;
-use crate::wire::error::Code;
 use bytes::Bytes;
+use paxos_ssh_interface::wire::error::Code;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

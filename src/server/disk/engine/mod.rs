@@ -16,10 +16,10 @@ mod queues;
 pub(crate) mod tree;
 pub(crate) mod tree_keys;
 
-use crate::paxos::ballot::Slot;
-use crate::store::engine::{Batch, Change, Engine, ReadEngine, Row, Space};
 use bytes::Bytes;
 use old_views::{Age, OldViews, ViewOrigin};
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::store::engine::{Batch, Change, Engine, ReadEngine, Row, Space};
 use queues::Queues;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -268,11 +268,11 @@ impl Engine for MemoryEngine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::ClusterTime;
-    use crate::store::Store;
-    use crate::store::command::{Condition, SessionId};
-    use crate::store::machine::Contents;
-    use crate::store::operation::{Command, Operation};
+    use paxos_ssh_core::paxos::ballot::ClusterTime;
+    use paxos_ssh_core::store::Store;
+    use paxos_ssh_core::store::command::{Condition, SessionId};
+    use paxos_ssh_core::store::machine::Contents;
+    use paxos_ssh_core::store::operation::{Command, Operation};
 
     #[test]
     fn a_store_grows_by_the_predicted_amount() {

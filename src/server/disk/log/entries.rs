@@ -8,12 +8,12 @@ use super::segment::{FRAME_HEADER_BYTES, claimed_frame_bytes, read_frame, segmen
 use super::{EntrySource, FrameLocation};
 use crate::disk::files::{Handle, Storage};
 use crate::disk::{LogError, command_bytes};
-use crate::paxos::ballot::Slot;
-use crate::paxos::message::Entry;
-use crate::paxos::record::Record;
+use crate::formats::log::record::decode_record;
 use crate::telemetry::throttle::throttled;
-use crate::wire::log::record::decode_record;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::Entry;
+use paxos_ssh_core::paxos::record::Record;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -13,11 +13,11 @@
 //! The index uses eight bytes for each slot that is not covered by a snapshot. It allows any such
 //! slot to be read with one seek.
 
-use crate::paxos::ballot::Slot;
-use crate::paxos::message::Entry;
-use crate::paxos::record::Record;
-use crate::paxos::slot_map::SlotMap;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::Entry;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::slot_map::SlotMap;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -138,9 +138,9 @@ impl<P: Clone> SlotIndex<P> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{Ballot, Incarnation, ProposalNumber};
-    use crate::paxos::message::Vote;
-    use crate::paxos::snapshot::SnapshotPoint;
+    use paxos_ssh_core::paxos::ballot::{Ballot, Incarnation, ProposalNumber};
+    use paxos_ssh_core::paxos::message::Vote;
+    use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
 
     fn accepted(slot: u64, number: u64) -> Record<Bytes> {
         let number = ProposalNumber::from_raw(number);

@@ -6,10 +6,10 @@
 
 use super::index::SlotIndex;
 use crate::disk::{Log, LogError, command_bytes};
-use crate::paxos::ballot::Slot;
-use crate::paxos::message::Entry;
-use crate::paxos::record::{LogPosition, Record, Recovered, ReplayError};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::Entry;
+use paxos_ssh_core::paxos::record::{LogPosition, Record, Recovered, ReplayError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A simulated disk with synced and unsynced records. Clones refer to the same disk.
@@ -143,11 +143,13 @@ impl Log for MemoryLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{
+    use paxos_ssh_core::paxos::ballot::{
         Ballot, ClusterId, NodeId, ProposalNumber, ProposerId, VoterGeneration,
     };
-    use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis, Member, Roles};
-    use crate::paxos::quorum::QuorumSystem;
+    use paxos_ssh_core::paxos::configuration::{
+        Configuration, ConfigurationNumber, Genesis, Member, Roles,
+    };
+    use paxos_ssh_core::paxos::quorum::QuorumSystem;
     use std::collections::BTreeMap;
 
     fn genesis() -> Record<Bytes> {

@@ -17,12 +17,12 @@ use super::reader_pace::{ReaderPace, SMALL_CHUNK_BYTES, SMALL_CHUNK_INTERVAL};
 use super::thread::AbortOnPanic;
 use crate::disk::scrub::{LogScrub, STEP_PAUSE};
 use crate::disk::{LogEvent, ReadBack, command_bytes};
-use crate::paxos::ballot::Slot;
-use crate::paxos::effects::LogRead;
-use crate::paxos::message::Entry;
-use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::{Beat, Work};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::effects::LogRead;
+use paxos_ssh_core::paxos::message::Entry;
+use paxos_ssh_interface::log::warn;
 use std::collections::VecDeque;
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
@@ -233,7 +233,7 @@ impl ReaderThread {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::NodeId;
+    use paxos_ssh_core::paxos::ballot::NodeId;
 
     fn read(to: u64, first: u64) -> LogRead {
         LogRead { to: NodeId(to), first: Slot(first), chosen: Slot(99), pieces: 4 }

@@ -19,12 +19,12 @@ use super::segment::{SegmentHeader, segment_number, segment_path};
 use super::segment_reader::{Block, Segment, SegmentReader};
 use crate::disk::files::Storage;
 use crate::disk::{LogError, LogOwner};
-use crate::paxos::ballot::Slot;
-use crate::paxos::checkpoint::Checkpoint;
-use crate::paxos::message::{Entry, Payload};
-use crate::paxos::record::{Record, Recovered, ReplayError};
-use crate::wire::log::record::decode_record;
+use crate::formats::log::record::decode_record;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::checkpoint::Checkpoint;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::record::{Record, Recovered, ReplayError};
 use std::path::Path;
 use std::sync::Arc;
 

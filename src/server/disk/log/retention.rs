@@ -32,11 +32,11 @@
 use super::queue::slot_of;
 use super::segment::{SegmentHeader, segment_path};
 use crate::disk::files::Storage;
-use crate::paxos::ballot::Slot;
-use crate::paxos::checkpoint::{Checkpoint, Summary};
-use crate::paxos::record::Record;
 use crate::telemetry::metrics::LogMetrics;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::checkpoint::{Checkpoint, Summary};
+use paxos_ssh_core::paxos::record::Record;
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -39,11 +39,11 @@
 //! Decoding never panics, whatever the input. Lengths are validated before they are used.
 
 use crate::disk::LogOwner;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::checkpoint::Checkpoint;
-use crate::paxos::record::{LogPosition, Record};
-use crate::wire::log::record::{encode_checkpoint, encode_record};
+use crate::formats::log::record::{encode_checkpoint, encode_record};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::checkpoint::Checkpoint;
+use paxos_ssh_core::paxos::record::{LogPosition, Record};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 

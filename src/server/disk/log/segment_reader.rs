@@ -16,11 +16,11 @@ use super::segment::{
 use super::sparse::{self, MARK_BYTES};
 use crate::disk::files::{Handle, Storage};
 use crate::disk::{LogError, LogOwner};
-use crate::paxos::checkpoint::Checkpoint;
-use crate::paxos::record::LogPosition;
-use crate::telemetry::log::warn;
-use crate::wire::log::record::decode_checkpoint;
+use crate::formats::log::record::decode_checkpoint;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::checkpoint::Checkpoint;
+use paxos_ssh_core::paxos::record::LogPosition;
+use paxos_ssh_interface::log::warn;
 use std::io::{self, BufReader, Read};
 use std::path::{Path, PathBuf};
 

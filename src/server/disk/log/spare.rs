@@ -13,9 +13,9 @@ use super::segment_reader::Segment;
 use super::sparse;
 use crate::disk::files::{Handle, RenameError, Storage};
 use crate::disk::{LogError, LogOwner};
-use crate::paxos::ballot::Slot;
-use crate::paxos::checkpoint::Checkpoint;
-use crate::paxos::record::LogPosition;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::checkpoint::Checkpoint;
+use paxos_ssh_core::paxos::record::LogPosition;
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -23,12 +23,12 @@ use super::{Snapshot, StoreView};
 use crate::disk::engine::MemoryEngine;
 use crate::disk::engine::tree::Tree;
 use crate::disk::engine::tree_keys::TreeKey;
-use crate::store::RowsDigest;
-use crate::store::bundles::rows_of;
-use crate::store::engine::{Batch, Engine, Space};
-use crate::store::history::History;
-use crate::store::versions::HISTORY_VERSION;
-use crate::wire::log::snapshot_head::{FileHead, encode_head};
+use crate::formats::log::snapshot_head::{FileHead, encode_head};
+use paxos_ssh_core::store::RowsDigest;
+use paxos_ssh_core::store::bundles::rows_of;
+use paxos_ssh_core::store::engine::{Batch, Engine, Space};
+use paxos_ssh_core::store::history::History;
+use paxos_ssh_core::store::versions::HISTORY_VERSION;
 use std::ops::Bound;
 
 /// The version of the file format.

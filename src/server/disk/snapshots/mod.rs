@@ -27,12 +27,12 @@ pub mod thread;
 pub mod worker;
 
 use super::engine::MemoryEngine;
-use crate::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
-use crate::paxos::snapshot::SnapshotPoint;
-use crate::store::engine::Engine;
-use crate::store::versions::{BUNDLES_VERSION, SNAPSHOTS_VERSION};
-use crate::store::{Store, View};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{ClusterId, ClusterTime, NodeId, Slot};
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_core::store::engine::Engine;
+use paxos_ssh_core::store::versions::{BUNDLES_VERSION, SNAPSHOTS_VERSION};
+use paxos_ssh_core::store::{Store, View};
 use std::time::Duration;
 use store_notes::StoreNotes;
 

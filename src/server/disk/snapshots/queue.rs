@@ -3,7 +3,7 @@
 use super::store_notes::StoreNotes;
 use super::{PieceWanted, RebuildStep, Snapshot, SnapshotPiece};
 use crate::disk::engine::old_views::drop_in_background;
-use crate::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::ballot::Slot;
 use std::collections::VecDeque;
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;

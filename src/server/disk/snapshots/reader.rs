@@ -13,18 +13,18 @@ use super::file::{
     START_BYTES, TIME, Totals, file_start, split_first,
 };
 use super::{Loaded, SnapshotHead};
-use crate::advice::Advise;
 use crate::disk::LogError;
 use crate::disk::engine::MemoryEngine;
 use crate::disk::files::{Handle, advice, is_damage};
 use crate::disk::read_ahead::read_ahead;
-use crate::paxos::ballot::{ClusterId, Slot};
-use crate::store::bundles::published;
-use crate::store::engine::Space;
-use crate::store::history::HistoryLoader;
-use crate::store::{Store, has_layout};
-use crate::wire::build::Build;
-use crate::wire::log::snapshot_head::{FileHead, decode_head};
+use crate::formats::log::snapshot_head::{FileHead, decode_head};
+use paxos_ssh_core::paxos::ballot::{ClusterId, Slot};
+use paxos_ssh_core::store::bundles::published;
+use paxos_ssh_core::store::engine::Space;
+use paxos_ssh_core::store::history::HistoryLoader;
+use paxos_ssh_core::store::{Store, has_layout};
+use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::wire::build::Build;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -19,8 +19,8 @@
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
 use crate::disk::files::is_damage;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::telemetry::log::warn;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_interface::log::warn;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 

@@ -9,9 +9,9 @@ use super::{Loaded, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotP
 use crate::disk::files::Storage;
 use crate::disk::log::prepare_directory;
 use crate::disk::log::thread::AbortOnPanic;
-use crate::paxos::ballot::{ClusterId, Slot};
-use crate::telemetry::log::warn;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
+use paxos_ssh_core::paxos::ballot::{ClusterId, Slot};
+use paxos_ssh_interface::log::warn;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

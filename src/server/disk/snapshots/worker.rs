@@ -25,9 +25,9 @@ use super::{
 };
 use crate::disk::files::{Handle, is_out_of_space};
 use crate::disk::scrub::STEP_PAUSE;
-use crate::paxos::ballot::Slot;
-use crate::telemetry::log::{error, warn};
 use crate::telemetry::throttle::throttled;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_interface::log::{error, warn};
 use std::sync::Arc;
 use std::time::Duration;
 

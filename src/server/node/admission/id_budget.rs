@@ -26,12 +26,12 @@
 use super::ledger::Ledger;
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::events::RequestError;
-use crate::store::Store;
-use crate::store::request::Request;
-use crate::store::sessions::{ClientSequence, REQUEST_IDS_FULL};
-use crate::store::tenant::TableUsage;
 use crate::tenants::{Resource, Tenant};
-use crate::wire::show::report::mebibytes;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::sessions::{ClientSequence, REQUEST_IDS_FULL};
+use paxos_ssh_core::store::tenant::TableUsage;
+use paxos_ssh_interface::command::show::report::mebibytes;
 
 /// The ids' own allowance is the store limit divided by this number.
 const OWN_DIVISOR: u64 = 8;

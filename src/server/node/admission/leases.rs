@@ -16,14 +16,14 @@
 use super::{Admission, FullestStore, is_nearly_full};
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::events::RequestError;
-use crate::store::Store;
-use crate::store::leases::scope::Requester;
-use crate::store::leases::{LEASE_MEMORY, holders};
-use crate::store::request::{Part, Request};
-use crate::store::tenant::TableUsage;
 use crate::tenants::Tenant;
-use crate::wire::show::escape::visible;
-use crate::wire::show::usage::size;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::leases::scope::Requester;
+use paxos_ssh_core::store::leases::{LEASE_MEMORY, holders};
+use paxos_ssh_core::store::request::{Part, Request};
+use paxos_ssh_core::store::tenant::TableUsage;
+use paxos_ssh_interface::command::show::escape::visible;
+use paxos_ssh_interface::command::show::usage::size;
 
 /// The limit on the memory of one tenant's leases, as a multiple of the store's free memory.
 const TENANT_FACTOR: u64 = 2;

@@ -12,12 +12,12 @@
 //! had reached its limit can take a new share of the remaining capacity.
 
 use crate::disk::engine::MemoryEngine;
-use crate::store::Store;
-use crate::store::range::LeaseId;
-use crate::store::sessions::{ClientSequence, REQUEST_ID_KEPT_MIN, SESSION_TTL};
-use crate::store::tenant::TableUsage;
 use crate::tenants::Tenant;
 use crate::tenants::shares::Shares;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::range::LeaseId;
+use paxos_ssh_core::store::sessions::{ClientSequence, REQUEST_ID_KEPT_MIN, SESSION_TTL};
+use paxos_ssh_core::store::tenant::TableUsage;
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 

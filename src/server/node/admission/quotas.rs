@@ -7,12 +7,12 @@
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::caller::Caller;
 use crate::node::state::events::RequestError;
-use crate::store::Store;
-use crate::store::prefixes::Prefixes;
-use crate::store::request::{Part, Request};
 use crate::telemetry::coordination_metrics::QuotaRatios;
 use crate::tenants::Resource;
-use crate::wire::show::escape::visible;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::prefixes::Prefixes;
+use paxos_ssh_core::store::request::{Part, Request};
+use paxos_ssh_interface::command::show::escape::visible;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //! own cost never blocks it, so even a very large write is admitted eventually.
 
 use crate::config::tenants::Rate;
-use crate::store::request::{Part, Request};
 use crate::tenants::Tenant;
+use paxos_ssh_core::store::request::{Part, Request};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -14,14 +14,14 @@ use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
 use crate::node::state::world::World;
-use crate::store::Store;
-use crate::store::answer::Purpose;
-use crate::store::leases::scope::Requester;
-use crate::store::locks::lock_of;
-use crate::store::operation::Command;
-use crate::store::outcome::Outcome;
-use crate::store::request::{Part, Request};
-use crate::store::sessions::ClientSequence;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::answer::Purpose;
+use paxos_ssh_core::store::leases::scope::Requester;
+use paxos_ssh_core::store::locks::lock_of;
+use paxos_ssh_core::store::operation::Command;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::{Part, Request};
+use paxos_ssh_core::store::sessions::ClientSequence;
 
 /// The size of the lock reserve is `1 / LOCKS_DIVISOR` of the store's memory limit. The reserve is
 /// not part of that limit, so locks can make the store exceed it.

@@ -3,6 +3,8 @@
 
 use super::Driver;
 use crate::disk::Log;
+use crate::formats::peer::condition::Condition;
+use crate::formats::peer::envelope::PeerMessage;
 use crate::node::health::comparison::reported;
 use crate::node::health::faults::Evidence;
 use crate::node::health::readiness::Unready;
@@ -10,11 +12,9 @@ use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::report::{self, Identity};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::BULK_BYTES;
 use crate::telemetry::progress_metrics::ProgressMetrics;
-use crate::wire::peer::condition::Condition;
-use crate::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::BULK_BYTES;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {

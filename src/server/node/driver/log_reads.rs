@@ -4,7 +4,7 @@ use super::Driver;
 use crate::disk::{Log, ReadBack};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::message::{Message, Statement};
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Sends the entries to the peer that requested them. If this node requested them itself, uses

@@ -2,6 +2,7 @@
 
 use super::Driver;
 use crate::disk::Log;
+use crate::formats::peer::store_call::StoreCall;
 use crate::node::health::stale_polls::has_better_peer;
 use crate::node::raise::held::HeldRequest;
 use crate::node::requests::compaction::HistoryBudget;
@@ -11,10 +12,9 @@ use crate::node::requests::upkeep::Needs;
 use crate::node::state::events::Asked;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::store::request::Request;
 use crate::telemetry::coordination_metrics::CoordinationMetrics;
-use crate::wire::peer::store_call::StoreCall;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::request::Request;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {

@@ -2,22 +2,22 @@
 
 use super::Driver;
 use crate::disk::Log;
+use crate::formats::peer::history::HistoryMessage;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::Health;
 use crate::node::rollback::comparison::{Histories, Standing};
 use crate::node::rollback::{LogDoubts, problems};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::configuration::Configuration;
-use crate::paxos::record::LogPosition;
-use crate::paxos::replica::Replica;
-use crate::paxos::rollback::HighestPledge;
-use crate::paxos::rollback::wait::RollbackRisk;
-use crate::telemetry::log::{error, info, warn};
-use crate::wire::frame::HISTORIES_PROTOCOL;
-use crate::wire::peer::history::HistoryMessage;
-use crate::wire::show::report::VoteWait;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::record::LogPosition;
+use paxos_ssh_core::paxos::replica::Replica;
+use paxos_ssh_core::paxos::rollback::HighestPledge;
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_interface::command::show::report::VoteWait;
+use paxos_ssh_interface::log::{error, info, warn};
+use paxos_ssh_interface::wire::frame::HISTORIES_PROTOCOL;
 use std::time::Duration;
 use tokio::sync::watch;
 

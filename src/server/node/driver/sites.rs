@@ -6,14 +6,14 @@
 
 use super::Driver;
 use crate::disk::Log;
+use crate::formats::peer::sites::SiteMessage;
 use crate::node::health::faults::Evidence;
 use crate::node::sites::reasons::shown;
 use crate::node::state::events::Transfer;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::telemetry::log::info;
-use crate::wire::peer::sites::SiteMessage;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::log::info;
 
 /// A transfer of leadership to a better location is abandoned after this many election timeouts.
 /// That is long enough for every retry of the transfer.

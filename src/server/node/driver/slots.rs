@@ -9,7 +9,7 @@ use crate::node::state::backlog::Pacing;
 use crate::node::state::node::Wake;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::store::Store;
+use paxos_ssh_core::store::Store;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Sets the callback with which other threads wake the driver when they finish work for it.

@@ -4,13 +4,13 @@
 use super::Driver;
 use crate::disk::Log;
 use crate::disk::snapshots::Loaded;
+use crate::formats::peer::store_call::StoreCall;
 use crate::node::rollback::history::History;
 use crate::node::snapshots::Newest;
 use crate::node::state::applied::drop_in_background;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::wire::peer::store_call::StoreCall;
+use paxos_ssh_core::paxos::ballot::NodeId;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Installs a snapshot that was downloaded from a peer and saved to disk, unless this node has

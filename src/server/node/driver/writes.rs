@@ -11,8 +11,8 @@ use crate::node::rollback::comparison::Standing;
 use crate::node::state::events::{RequestError, Write};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::store::answer::Answer;
-use crate::wire::client_request::is_stored_id;
+use paxos_ssh_core::store::answer::Answer;
+use paxos_ssh_interface::wire::client_request::is_stored_id;
 use std::time::Duration;
 
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {

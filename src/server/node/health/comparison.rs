@@ -7,11 +7,11 @@
 use super::faults::Evidence;
 use super::link_test::ticks_in_a_second;
 use super::series::FAILS_AFTER;
+use crate::formats::peer::condition::Condition;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, PeerReports};
-use crate::wire::peer::condition::Condition;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::{BULK_BYTES, PeerReports};
 use std::time::Duration;
 
 /// If the network delays the leader's heartbeats by at least this much, slow requests are

@@ -5,12 +5,12 @@
 //! receiving its messages.
 
 use super::faults::{Evidence, Fault};
+use crate::formats::peer::presence::{DialFault, Location};
 use crate::node::observe::status::{MemberStatus, PeerState};
 use crate::node::state::network::Network;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::wire::peer::presence::{DialFault, Location};
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// How long messages may still be in transit after the link to their sender has broken. A message

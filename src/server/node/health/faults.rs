@@ -8,16 +8,16 @@ use super::lag::Lag;
 use super::margin::disk_fault;
 use super::own_condition::SYNC_REPORTED_MIN;
 use super::service::Service;
+use crate::formats::peer::condition::Condition;
 use crate::node::observe::status::{MemberStatus, PeerState};
 use crate::node::state::network::{Network, SILENT_ELECTIONS};
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
-use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::StalledLane;
-use crate::paxos::message::DiskHealth;
-use crate::wire::peer::condition::Condition;
-use crate::wire::show::margin::MemberFault;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::StalledLane;
+use paxos_ssh_core::paxos::message::DiskHealth;
+use paxos_ssh_interface::command::show::margin::MemberFault;
 use std::time::Duration;
 
 /// If large messages are stuck on a link for this long and the link is still connected, small

@@ -9,9 +9,9 @@ use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::replica::Status;
-use crate::wire::show::table::mebibytes;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::replica::Status;
+use paxos_ssh_interface::command::show::table::mebibytes;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -11,14 +11,14 @@
 //! can return to it once its links recover.
 
 use super::service::Service;
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::link_test::{TEST_BYTES_MAX, TestTransfer};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
-use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, SPEEDUP_MIN};
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::link_test::{TEST_BYTES_MAX, TestTransfer};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::{BULK_BYTES, SPEEDUP_MIN};
 use std::time::Duration;
 
 /// The test ends after the first round that takes at least this long.

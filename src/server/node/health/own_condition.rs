@@ -12,13 +12,13 @@ use super::lag::Lag;
 use super::margin::unreachable_peers;
 use super::service::Service;
 use super::vitals::Vitals;
+use crate::formats::peer::condition::{Condition, STALLED_LANES_MAX};
+use crate::formats::peer::envelope::PeerMessage;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::wire::peer::condition::{Condition, STALLED_LANES_MAX};
-use crate::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// How often the condition is evaluated. A change is reported at once.

@@ -2,13 +2,13 @@
 //! read latency. The probe takes the same path as the reads of the node's clients.
 
 use super::series::{CLIENT_RESULT_TTL, FAILS_AFTER, LONG_TIMEOUT, Series};
+use crate::formats::peer::store_call::Query;
 use crate::node::requests::latencies::Latencies;
 use crate::node::requests::upstream::Upstream;
 use crate::node::requests::waiting::{PROBE_KEY, Requests};
 use crate::node::state::events::{Lookup, Read, Reply};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::wire::peer::store_call::Query;
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

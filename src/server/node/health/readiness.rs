@@ -10,13 +10,13 @@
 
 use super::lag::{LAGS_AFTER, Lag, newest_chosen, position};
 use super::service::Service;
+use crate::formats::peer::condition::Condition;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::Slot;
-use crate::store::versions::SERVING_VERSION;
-use crate::wire::peer::condition::Condition;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use std::fmt;
 use std::time::Duration;
 

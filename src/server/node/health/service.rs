@@ -11,7 +11,7 @@ use crate::node::requests::upstream::Upstream;
 use crate::node::requests::waiting::Requests;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::Ballot;
+use paxos_ssh_core::paxos::ballot::Ballot;
 use std::time::Duration;
 
 /// The default of the setting `probe_slow_after`.

@@ -3,12 +3,12 @@
 //! that a node makes to test the service.
 
 use super::faults::Evidence;
+use crate::formats::peer::condition::Condition;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::Health;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::wire::peer::condition::Condition;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// The status lists the latencies of at most this many nodes, followed by the number of other slow

@@ -9,6 +9,7 @@
 //! Between rounds, polls are served, so a client that cannot fail over still gets the events that
 //! the node has.
 
+use crate::formats::peer::condition::Condition;
 use crate::node::state::events::RequestError;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
@@ -16,7 +17,6 @@ use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use crate::tenants::Tenant;
 use crate::tenants::fair_queue::ConnectionKey;
-use crate::wire::peer::condition::Condition;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

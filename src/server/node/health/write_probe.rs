@@ -12,9 +12,9 @@ use super::series::{CLIENT_RESULT_TTL, FAILS_AFTER, LONG_TIMEOUT, RESULTS, Serie
 use crate::node::requests::latencies::Latencies;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{Ballot, NodeId};
-use crate::store::leases::Renewal;
-use crate::wire::log::marks::encode_renewal;
+use paxos_ssh_core::codec::marks::encode_renewal;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId};
+use paxos_ssh_core::store::leases::Renewal;
 use std::time::Duration;
 
 /// The minimum interval between no-ops, including retries. Each costs every acceptor a disk sync.

@@ -11,16 +11,16 @@
 //!
 //! A change is also refused if it would leave the leader as the only node that can reach a quorum.
 
+use crate::formats::peer::member_call::ChangeProgress;
+use crate::network::peers::PeerAddress;
+use crate::network::peers::routes::Reach;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::configuration::{Configuration, Member};
-use crate::transport::peers::PeerAddress;
-use crate::transport::peers::routes::Reach;
-use crate::wire::error::{Code, Failure};
-use crate::wire::peer::member_call::ChangeProgress;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::{Configuration, Member};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// A node that has a role in the proposed configuration and responds to the leader.
 #[derive(Clone)]

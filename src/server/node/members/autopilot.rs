@@ -10,19 +10,19 @@
 use super::Members;
 use super::autopilot_rules::{IdleReason, MemberView, Replacement, View, decide, format_seconds};
 use crate::config::autopilot::{AutopilotMode, AutopilotSettings};
+use crate::formats::peer::member_call::ChangeProgress;
 use crate::node::observe::recorder::Recorder;
 use crate::node::observe::status::AutopilotStatus;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::configuration::Configuration;
-use crate::paxos::replica::Replica;
-use crate::telemetry::log::info;
 use crate::telemetry::metrics::AutopilotMetrics;
-use crate::wire::peer::member_call::ChangeProgress;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::replica::Replica;
+use paxos_ssh_interface::log::info;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

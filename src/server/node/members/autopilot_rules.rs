@@ -17,10 +17,10 @@
 //! network or a site outage, and the cluster could lose its quorum during the replacement.
 
 use crate::config::autopilot::AutopilotSettings;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::configuration::{Configuration, Member};
-use crate::paxos::members::change::{MemberChange, RoleSet};
-use crate::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::{Configuration, Member};
+use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub(crate) enum IdleReason {
 
 /// Formats a duration for display, without fractions of a second.
 pub(super) fn format_seconds(time: Duration) -> String {
-    crate::advice::rounded(Duration::from_secs(time.as_secs()))
+    paxos_ssh_interface::advice::rounded(Duration::from_secs(time.as_secs()))
 }
 
 impl fmt::Display for IdleReason {
@@ -242,8 +242,8 @@ fn successor(
 mod tests {
     use super::*;
     use crate::config::autopilot::AutopilotMode;
-    use crate::paxos::ballot::{ProposerId, VoterGeneration};
-    use crate::paxos::configuration::{ConfigurationNumber, Roles};
+    use paxos_ssh_core::paxos::ballot::{ProposerId, VoterGeneration};
+    use paxos_ssh_core::paxos::configuration::{ConfigurationNumber, Roles};
 
     const MINUTE: Duration = Duration::from_secs(60);
     const WINDOW: u64 = 4;

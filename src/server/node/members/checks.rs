@@ -10,10 +10,10 @@ use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::store_copies::copies_needed;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::{Configuration, Member, Roles};
-use crate::paxos::message::DiskHealth;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::{Configuration, Member, Roles};
+use paxos_ssh_core::paxos::message::DiskHealth;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// Returns the reason to refuse the configuration `next`, if there is one.
 pub(super) fn reason_to_refuse(

@@ -13,16 +13,16 @@
 //! members too, and fetches the log entries that it is missing. Announcements never affect roles or
 //! votes, which come only from the log.
 
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::member_call::{KnownMembers, MemberAddress, MemberMessage};
+use crate::network::peers::PeerAddress;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member};
-use crate::paxos::replica::Replica;
-use crate::transport::peers::PeerAddress;
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::member_call::{KnownMembers, MemberAddress, MemberMessage};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::{Configuration, ConfigurationNumber, Member};
+use paxos_ssh_core::paxos::replica::Replica;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;

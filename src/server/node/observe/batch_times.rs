@@ -3,8 +3,8 @@
 //! * The *phase 2 latency* ends when a quorum has voted for the batch.
 //! * The *commit latency* ends when the batch and all earlier slots are known to be chosen.
 
-use crate::paxos::ballot::{NodeId, Slot};
 use crate::telemetry::metrics::ConsensusMetrics;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use std::collections::VecDeque;
 use std::time::Duration;
 

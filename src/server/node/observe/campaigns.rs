@@ -1,8 +1,8 @@
 //! Determines why each election campaign started, from the events of the Paxos core and from
 //! leadership transfer requests. The cause is used only as a metric label.
 
-use crate::paxos::ballot::{Ballot, NodeId};
 use crate::telemetry::phase_metrics::CampaignCause;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId};
 
 /// Tracks the events that determine the cause of the next campaign.
 #[derive(Debug)]

@@ -11,11 +11,11 @@
 
 use super::batch_times::BatchTimes;
 use super::campaigns::Campaigns;
-use crate::paxos::ballot::{Ballot, NodeId, Slot};
-use crate::paxos::depths::Depth;
-use crate::paxos::effects::{Note, Offence, StepDown};
-use crate::paxos::message::{Message, Pledge, Statement};
 use crate::telemetry::metrics::ConsensusMetrics;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::effects::{Note, Offence, StepDown};
+use paxos_ssh_core::paxos::message::{Message, Pledge, Statement};
 use prometheus_client::metrics::counter::Counter;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -287,10 +287,10 @@ impl DriverObserver {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{Incarnation, ProposalNumber, VoterGeneration};
-    use crate::paxos::configuration::ConfigurationNumber;
-    use crate::paxos::message::Vote;
     use crate::telemetry::phase_metrics::CampaignCause;
+    use paxos_ssh_core::paxos::ballot::{Incarnation, ProposalNumber, VoterGeneration};
+    use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+    use paxos_ssh_core::paxos::message::Vote;
 
     const BALLOT: Ballot = Ballot::ZERO;
 

@@ -13,16 +13,16 @@ use super::status::{
 };
 use crate::config::{QuorumSizes, live};
 use crate::disk::LOG_WRITER_LOOP;
+use crate::network::keyring::Standing;
 use crate::node::health::readiness::Unready;
-use crate::paxos::ballot::{Ballot, ClusterId, ClusterTime, NodeId, Slot};
-use crate::paxos::message::DiskHealth;
 use crate::telemetry::watchdog::Stall;
-use crate::transport::pki::keyring::Standing;
-use crate::wire::build::Build;
-use crate::wire::show::margin::MarginReport;
-use crate::wire::show::placement::PlacementReport;
-use crate::wire::show::report::VoteWait;
 use arc_swap::ArcSwap;
+use paxos_ssh_core::paxos::ballot::{Ballot, ClusterId, ClusterTime, NodeId, Slot};
+use paxos_ssh_core::paxos::message::DiskHealth;
+use paxos_ssh_interface::command::show::margin::MarginReport;
+use paxos_ssh_interface::command::show::placement::PlacementReport;
+use paxos_ssh_interface::command::show::report::VoteWait;
+use paxos_ssh_interface::wire::build::Build;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -365,8 +365,8 @@ pub(crate) fn join(text: &mut String, more: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gossip::record::{Record, Report, Stamp};
     use crate::telemetry::watchdog::Work;
+    use paxos_ssh_core::gossip::record::{Record, Report, Stamp};
 
     fn status(health: Health, why: &str, next: &str) -> NodeStatus {
         NodeStatus {
@@ -442,7 +442,7 @@ mod tests {
 
     #[test]
     fn inactive_keys_and_expiring_certificates_are_reported() {
-        use crate::transport::pki::keyring::CertificateLife;
+        use crate::network::keyring::CertificateLife;
         let standing = |remaining_seconds, problem: Option<&str>| {
             let life = CertificateLife { serial: 1, remaining_seconds };
             let problem = problem.map(str::to_owned);

@@ -11,12 +11,12 @@
 //! A node's messages to itself are recorded only if they are durable promises or votes. These count
 //! towards a quorum, just like the promises and votes of other nodes.
 
-use crate::paxos::ballot::{Ballot, NodeId, ProposalNumber, Slot};
-use crate::paxos::depths::Depth;
-use crate::paxos::effects::{Note, Offence, StepDown};
-use crate::paxos::message::{Message, Pledge, Statement};
-use crate::wire::show::event::{Direction, What};
-use crate::wire::words::logs::LOG_LINES_MAX;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, ProposalNumber, Slot};
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::effects::{Note, Offence, StepDown};
+use paxos_ssh_core::paxos::message::{Message, Pledge, Statement};
+use paxos_ssh_interface::command::show::event::{Direction, What};
+use paxos_ssh_interface::command::words::logs::LOG_LINES_MAX;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -422,7 +422,7 @@ mod tests {
             ballot,
             round: 1,
             chosen: Slot(1),
-            configuration: crate::paxos::configuration::ConfigurationNumber(1),
+            configuration: paxos_ssh_core::paxos::configuration::ConfigurationNumber(1),
         };
         for statement in [request_pre_votes, read, heartbeat] {
             recorder.received(Duration::ZERO, NodeId(2), &statement.into());
@@ -436,10 +436,10 @@ mod tests {
         let mut recorder = Recorder::default();
         let accept: Statement<u64> = Statement::Accept {
             ballot: Ballot { number: ProposalNumber::from_raw(101), ..Ballot::ZERO },
-            configuration: crate::paxos::configuration::ConfigurationNumber(1),
+            configuration: paxos_ssh_core::paxos::configuration::ConfigurationNumber(1),
             first: Slot(8),
             entries: std::iter::repeat_with(|| {
-                std::sync::Arc::new(crate::paxos::message::Entry::noop())
+                std::sync::Arc::new(paxos_ssh_core::paxos::message::Entry::noop())
             })
             .take(3)
             .collect(),
@@ -464,7 +464,7 @@ mod tests {
         let mut recorder = Recorder::default();
         let first = Slot(8);
         let last = Slot(10);
-        let generation = crate::paxos::ballot::VoterGeneration(1);
+        let generation = paxos_ssh_core::paxos::ballot::VoterGeneration(1);
         let note = Note::AcceptedItself { ballot: Ballot::ZERO, generation, first, last };
         recorder.record_note(Duration::ZERO, NodeId(1), &note);
         let event = &recorder.recall(0).events[0];

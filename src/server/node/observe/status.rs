@@ -1,9 +1,9 @@
 //! The component types of [a node's status](super::node_status).
 
 use crate::config::autopilot::AutopilotMode;
-pub use crate::gossip::record::Health;
-use crate::gossip::record::Record;
-use crate::paxos::ballot::{NodeId, Slot};
+pub use paxos_ssh_core::gossip::record::Health;
+use paxos_ssh_core::gossip::record::Record;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use std::sync::Arc;
 use std::time::Duration;
 

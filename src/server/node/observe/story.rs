@@ -2,10 +2,10 @@
 //! names, and the details of each event are described in words.
 
 use super::recorder::{Detail, Recorded};
-use crate::paxos::ballot::NodeId;
-use crate::paxos::effects::{Offence, StepDown};
-use crate::wire::show::event::{Moment, ProtocolEvent, What};
-use crate::wire::show::report::JsonId;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::effects::{Offence, StepDown};
+use paxos_ssh_interface::command::show::event::{Moment, ProtocolEvent, What};
+use paxos_ssh_interface::command::show::report::JsonId;
 
 /// Converts a recorded event and its sequence number for display. `node` is this node's name, and
 /// `name` looks up the names of peers.

@@ -6,18 +6,18 @@
 
 use super::recorder::Recorder;
 use super::story;
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::trace_call::{EVENTS_MAX, TraceMessage};
 use crate::node::requests::table::{Expiring, Table};
 use crate::node::state::events::{RequestError, Trace};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::Configuration;
-use crate::paxos::depths::Depth;
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::trace_call::{EVENTS_MAX, TraceMessage};
-use crate::wire::show::event::ProtocolEvent;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_interface::command::show::event::ProtocolEvent;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -10,8 +10,8 @@ use crate::node::requests::waiting::{READS_WAITING_MAX, WRITES_WAITING_MAX};
 use crate::node::state::events::{RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::depths::Depth;
-use crate::store::versions::SERVING_VERSION;
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use std::time::Duration;
 
 /// The longest time for which a write with a request id is held. Its client may have retried it at

@@ -11,14 +11,14 @@
 use crate::disk::engine::MemoryEngine;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::ClusterTime;
-use crate::store::Store;
-use crate::store::engine::Engine;
-use crate::store::history::FREED_DIVISOR;
-use crate::store::history::lookback::NodeContext;
-use crate::store::upkeep::{HistoryLimit, Upkeep};
 use crate::tenants::Tenant;
 use crate::tenants::shares::Shares;
+use paxos_ssh_core::paxos::ballot::ClusterTime;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::engine::Engine;
+use paxos_ssh_core::store::history::FREED_DIVISOR;
+use paxos_ssh_core::store::history::lookback::NodeContext;
+use paxos_ssh_core::store::upkeep::{HistoryLimit, Upkeep};
 use std::time::Duration;
 
 /// The default of `history_keep`. It is longer than the interval between the compactions that a

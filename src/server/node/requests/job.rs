@@ -2,9 +2,9 @@
 
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Asked, CallResult, Reply, RequestError};
-use crate::store::answer::{Answer, Purpose, Question};
-use crate::store::leases::holders::Visibility;
-use crate::store::request::Request;
+use paxos_ssh_core::store::answer::{Answer, Purpose, Question};
+use paxos_ssh_core::store::leases::holders::Visibility;
+use paxos_ssh_core::store::request::Request;
 use std::time::Duration;
 
 pub(crate) struct Job {
@@ -62,6 +62,5 @@ pub(super) fn client_result(result: Answer) -> Result<CallResult, RequestError> 
         Answer::Passed { .. } | Answer::NoSpace(_) => {
             Err(RequestError::Internal("a peer's response does not match the request".to_owned()))
         }
-        _ => Err(RequestError::Internal("a peer's response is of an unknown kind".to_owned())),
     }
 }

@@ -6,13 +6,13 @@
 //! still move a moment later.
 
 use super::table::{Expiring, Table};
+use crate::formats::peer::sites::{Placed, Reason};
 use crate::node::state::events::{RequestError, Transfer};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::depths::Depth;
-use crate::paxos::leadership_transfer::Stays;
-use crate::wire::peer::sites::{Placed, Reason};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::leadership_transfer::Stays;
 use std::time::Duration;
 
 /// The maximum number of pending transfers on one node. A transfer takes only seconds, and a

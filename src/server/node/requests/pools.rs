@@ -3,11 +3,11 @@
 
 use crate::node::state::caller::Caller;
 use crate::node::state::events::RequestError;
-use crate::store::request::{Effect, Request};
 use crate::tenants::Resource;
 use crate::tenants::activity::{UsageGuard, UsageKind};
 use crate::tenants::pool::{Permit, Pool};
-use crate::wire::show::report::mebibytes;
+use paxos_ssh_core::store::request::{Effect, Request};
+use paxos_ssh_interface::command::show::report::mebibytes;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -178,7 +178,7 @@ impl Pools {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::range::LeaseId;
+    use paxos_ssh_core::store::range::LeaseId;
 
     #[test]
     fn a_pool_that_refuses_is_named() {

@@ -18,12 +18,12 @@ use crate::node::state::caller::Caller;
 use crate::node::state::events::{Asked, CallResult, Read, Reply, RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::store::answer::{Answer, Purpose};
-use crate::store::leases::LeaseInfo;
-use crate::store::operation::Operation;
-use crate::store::outcome::Outcome;
-use crate::store::request::{Consistency, Effect, Request, Response};
-use crate::store::txn::Txn;
+use paxos_ssh_core::store::answer::{Answer, Purpose};
+use paxos_ssh_core::store::leases::LeaseInfo;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::{Consistency, Effect, Request, Response};
+use paxos_ssh_core::store::txn::Txn;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 

@@ -10,10 +10,10 @@
 use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::configuration::{Configuration, ConfigurationNumber, Genesis};
-use crate::paxos::replica::Replica;
-use crate::wire::error::{Code, Failure};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::{Configuration, ConfigurationNumber, Genesis};
+use paxos_ssh_core::paxos::replica::Replica;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// Whether this node knows that it was removed, and since when.

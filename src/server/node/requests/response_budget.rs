@@ -5,9 +5,9 @@
 //! occupies the event loop. Once the budget is spent, large responses are dropped. The requesting
 //! node then retries, just as if the network had lost the response.
 
-use crate::store::answer::Answer;
-use crate::wire::peer::store_call::StoreAnswer;
+use crate::formats::peer::store_call::StoreAnswer;
 use bytes::Bytes;
+use paxos_ssh_core::store::answer::Answer;
 
 /// The budget per iteration. Copying this much takes several milliseconds.
 const ITERATION_BYTES_MAX: usize = 32 << 20;
@@ -44,8 +44,8 @@ impl ResponseBudget {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::request::Record;
-    use crate::wire::peer::store_call::Found;
+    use crate::formats::peer::store_call::Found;
+    use paxos_ssh_core::store::request::Record;
 
     fn found(bytes: usize) -> StoreAnswer {
         let key = Bytes::new();

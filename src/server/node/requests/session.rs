@@ -9,11 +9,11 @@
 //! will not be retried, so the store can forget their outcomes.
 
 use super::waiting::WRITES_WAITING_MAX;
-use crate::paxos::depths::Depth;
-use crate::store::command::SessionId;
-use crate::store::leases::scope::Requester;
-use crate::store::operation::{Command, Operation};
-use crate::store::sessions::SESSION_TTL;
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::store::command::SessionId;
+use paxos_ssh_core::store::leases::scope::Requester;
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::sessions::SESSION_TTL;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! A bounded table of pending requests with deadlines. A node has a separate table for each kind of
 //! request: writes, lookups, membership changes, leadership transfers and traces.
 
-use crate::paxos::depths::Depth;
+use paxos_ssh_core::paxos::depths::Depth;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;

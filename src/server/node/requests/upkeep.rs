@@ -18,8 +18,8 @@
 
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::store::upkeep::Upkeep;
-use crate::wire::log::marks::encode_upkeep;
+use paxos_ssh_core::codec::marks::encode_upkeep;
+use paxos_ssh_core::store::upkeep::Upkeep;
 use std::time::Duration;
 
 /// The interval between tick entries while the store has sessions but no leases. A restart can

@@ -14,6 +14,8 @@ use super::removal;
 use super::submit::ProposalQueue;
 use super::table::{Expiring, Table};
 use super::waiting::{PROBE_KEY, READS_WAITING_MAX};
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
 use crate::node::state::caller::Caller;
 use crate::node::state::events::{Lookup, Reply, RequestError};
 use crate::node::state::network::Network;
@@ -22,14 +24,12 @@ use crate::node::state::peers::Peers;
 use crate::node::state::probes::{PROBE_INTERVAL, Probes};
 use crate::node::state::stopwatch::Stopwatch;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::depths::Depth;
-use crate::store::answer::{Answer, Question};
-use crate::store::request::Request;
 use crate::tenants::Resource;
 use crate::tenants::pool::{Permit, Pool, with_reserve};
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::store_call::{Found, Query, StoreAnswer, StoreCall};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::store::answer::{Answer, Question};
+use paxos_ssh_core::store::request::Request;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -598,9 +598,9 @@ pub(crate) fn list_lost() -> RequestError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::answer::Purpose;
-    use crate::store::outcome::Refusal;
-    use crate::store::range::LeaseId;
+    use paxos_ssh_core::store::answer::Purpose;
+    use paxos_ssh_core::store::outcome::Refusal;
+    use paxos_ssh_core::store::range::LeaseId;
 
     /// Returns whether the upstream counts as stuck after this request has waited for ten seconds.
     fn is_stuck_with(request: Request, serves_probes: bool) -> bool {

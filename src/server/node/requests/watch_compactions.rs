@@ -3,9 +3,9 @@
 //! A node holds events back to batch them, and a client needs a round trip to poll again. A
 //! compaction at the current revision would otherwise cancel watches whose clients keep up.
 
-use crate::store::events::{EventQuery, Events, SortedRuns};
-use crate::store::history::History;
-use crate::store::history::key_order::KeyOrder;
+use paxos_ssh_core::store::events::{EventQuery, Events, SortedRuns};
+use paxos_ssh_core::store::history::History;
+use paxos_ssh_core::store::history::key_order::KeyOrder;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! The tree is AVL-balanced, so each operation takes O(log n) steps for n watches, however their
 //! ranges nest or overlap.
 
-use crate::store::range::KeyRange;
 use bytes::Bytes;
+use paxos_ssh_core::store::range::KeyRange;
 use std::cmp::Ordering;
 use std::sync::Arc;
 

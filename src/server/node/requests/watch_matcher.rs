@@ -9,10 +9,10 @@
 //! preserves the unmatched changes even if the store compacts its history in the meantime.
 
 use super::watch_index::{Index, Span};
-use crate::store::events::{Position, SortedRuns, key_work};
-use crate::store::history::History;
-use crate::store::history::key_order::KeyOrder;
-use crate::store::range::KeyRange;
+use paxos_ssh_core::store::events::{Position, SortedRuns, key_work};
+use paxos_ssh_core::store::history::History;
+use paxos_ssh_core::store::history::key_order::KeyOrder;
+use paxos_ssh_core::store::range::KeyRange;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -18,14 +18,14 @@ use super::watch_matcher::{Budget, Hit, ITERATION_WORK, Matcher, WATCH_WORK};
 use crate::disk::engine::MemoryEngine;
 use crate::node::health::stale_polls::{StalePolls, behind};
 use crate::node::state::events::{CallResult, Reply, RequestError};
-use crate::paxos::depths::Depth;
-use crate::store::Store;
-use crate::store::events::{EventQuery, Events, Poll, Position, key_work};
-use crate::store::history::History;
-use crate::store::request::Response;
 use crate::tenants::fair_queue::{ConnectionKey, FairQueue};
 use crate::tenants::pool::{Permit, Pool, with_reserve};
 use crate::tenants::{Resource, Tenant};
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::events::{EventQuery, Events, Poll, Position, key_work};
+use paxos_ssh_core::store::history::History;
+use paxos_ssh_core::store::request::Response;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -565,16 +565,16 @@ fn no_leader() -> RequestError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::ClusterTime;
-    use crate::store::command::{Condition, SessionId};
-    use crate::store::import::Imported;
-    use crate::store::machine::Contents;
-    use crate::store::operation::{Command, Operation};
-    use crate::store::range::{Item, KeyRange};
-    use crate::store::request::Request;
-    use crate::store::txn::{Op, Txn};
-    use crate::store::upkeep::Upkeep;
     use bytes::Bytes;
+    use paxos_ssh_core::paxos::ballot::ClusterTime;
+    use paxos_ssh_core::store::command::{Condition, SessionId};
+    use paxos_ssh_core::store::import::Imported;
+    use paxos_ssh_core::store::machine::Contents;
+    use paxos_ssh_core::store::operation::{Command, Operation};
+    use paxos_ssh_core::store::range::{Item, KeyRange};
+    use paxos_ssh_core::store::request::Request;
+    use paxos_ssh_core::store::txn::{Op, Txn};
+    use paxos_ssh_core::store::upkeep::Upkeep;
     use std::sync::Mutex;
 
     /// A fixture with several watches on one key. After each response, the fixture records the

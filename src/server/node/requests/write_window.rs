@@ -14,10 +14,10 @@ use crate::disk::engine::MemoryEngine;
 use crate::node::state::backlog::TURN_WORK_MAX;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
-use crate::store::cost::LARGE_WORK;
-use crate::store::operation::Operation;
-use crate::store::request::Request;
+use paxos_ssh_core::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
+use paxos_ssh_core::store::cost::LARGE_WORK;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::request::Request;
 use std::time::Duration;
 
 /// The minimum window size. It equals the bytes that the leader can have in flight, so a smaller
@@ -201,8 +201,8 @@ impl WriteWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::range::KeyRange;
-    use crate::store::txn::{Op, Txn};
+    use paxos_ssh_core::store::range::KeyRange;
+    use paxos_ssh_core::store::txn::{Op, Txn};
 
     fn plain(cost: u64) -> Demand {
         Demand { bytes: 0, cost, work: 0, growth: 0 }

@@ -15,20 +15,20 @@
 
 use super::history::History;
 use super::peer::{HELD_MAX, PeerHistory};
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::history::{ComparedSlots, HistoryMessage};
+use crate::formats::peer::snapshot_call::SnapshotMessage;
+use crate::formats::peer::store_claim::StoreClaim;
 use crate::node::state::events::Event;
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::{TICK, World};
-use crate::paxos::ballot::{Ballot, NodeId, Slot};
-use crate::paxos::depths::Depth;
-use crate::paxos::message::{Message, Statement};
-use crate::paxos::rollback::HighestPledge;
-use crate::wire::frame::HISTORIES_PROTOCOL;
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::history::{ComparedSlots, HistoryMessage};
-use crate::wire::peer::snapshot_call::SnapshotMessage;
-use crate::wire::peer::store_claim::StoreClaim;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::rollback::HighestPledge;
+use paxos_ssh_interface::wire::frame::HISTORIES_PROTOCOL;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Digests of a node's chosen entries, from which the digest of any range of slots follows at once.
 
-use crate::paxos::ballot::Slot;
-use crate::paxos::message::{Entry, Payload};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
 use std::collections::VecDeque;
 
 /// The digests of this many slots are kept even after the log has dropped the entries. A peer that

@@ -10,8 +10,8 @@
 
 use super::LogDoubts;
 use crate::disk::log::segment::{segment_number, segment_path};
-use crate::paxos::ballot::Slot;
-use crate::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};

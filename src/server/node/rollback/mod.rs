@@ -1,6 +1,6 @@
 //! The node's defences against a log that was rolled back to an older state.
 //!
-//! [`crate::paxos::rollback`] keeps such a log from voting whenever the rollback can be detected or
+//! [`paxos_ssh_core::paxos::rollback`] keeps such a log from voting whenever the rollback can be detected or
 //! suspected. `identity` supplies the suspicion: it recognises a copied log and a reboot.
 //!
 //! Some rollbacks look exactly like an ordinary restart. Two *histories* may then arise, in which
@@ -13,8 +13,8 @@ pub mod identity;
 mod peer;
 pub(crate) mod problems;
 
-use crate::paxos::ballot::Slot;
-use crate::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
 
 /// The reasons to distrust a log. They must be kept across restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -2,10 +2,10 @@
 //! knowledge.
 
 use super::history::History;
+use crate::formats::peer::history::ComparedSlots;
 use crate::node::state::events::Event;
-use crate::paxos::ballot::{Ballot, Slot};
-use crate::paxos::rollback::HighestPledge;
-use crate::wire::peer::history::ComparedSlots;
+use paxos_ssh_core::paxos::ballot::{Ballot, Slot};
+use paxos_ssh_core::paxos::rollback::HighestPledge;
 use std::collections::VecDeque;
 use std::time::Duration;
 

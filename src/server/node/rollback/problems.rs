@@ -4,9 +4,9 @@ use super::comparison::{Histories, Standing};
 use crate::node::state::events::RequestError;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::rollback::wait::RollbackRisk;
-use crate::wire::show::report::HISTORIES_RUNBOOK;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_interface::command::show::report::HISTORIES_RUNBOOK;
 use std::time::Duration;
 
 /// A description and a hint for the operator.

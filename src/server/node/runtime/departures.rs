@@ -3,19 +3,19 @@
 //! ones.
 
 use super::links::Arrivals;
+use crate::formats::peer::envelope::{PeerMessage, encode_peer};
+use crate::formats::peer::snapshot_call::SnapshotMessage;
+use crate::formats::peer::store_call::{StoreAnswer, StoreCall};
+use crate::network::Lane;
+use crate::network::peers::routes::Reach;
+use crate::network::peers::{PeerAddress, Peers as SshLinks};
+use crate::network::processes::LinkFindings;
 use crate::node::state::peers::Peers;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::{BULK_BYTES, BulkLane};
-use crate::paxos::message::{Message, Statement};
-use crate::store::answer::Answer;
-use crate::store::request::Response;
-use crate::transport::Lane;
-use crate::transport::peers::routes::Reach;
-use crate::transport::peers::{PeerAddress, Peers as SshLinks};
-use crate::transport::processes::LinkFindings;
-use crate::wire::peer::envelope::{PeerMessage, encode_peer};
-use crate::wire::peer::snapshot_call::SnapshotMessage;
-use crate::wire::peer::store_call::{StoreAnswer, StoreCall};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::{BULK_BYTES, BulkLane};
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::store::answer::Answer;
+use paxos_ssh_core::store::request::Response;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::client_request::{LeaseId, LeaseInfo};
+    use paxos_ssh_interface::wire::client_request::{LeaseId, LeaseInfo};
 
     #[test]
     fn a_renewal_response_overtakes_read_responses() {

@@ -10,20 +10,20 @@
 //! Messages that do not fit into the queue are dropped, which bounds the cost of a flood.
 
 use super::handle::NodeHandle;
-use crate::gossip::ROUND_SECONDS;
-use crate::gossip::exchange::{Gossip, Seen};
-use crate::gossip::message::GossipMessage;
-use crate::gossip::record::{ADDRESS_BYTES_MAX, Report, State};
+use crate::formats::peer::gossip::{decode_gossip, encode_gossip};
+use crate::network::peers::PeerAddress;
+use crate::network::peers::gossip::{GossipArrival, GossipLinks};
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::status::{Gossiped, PeerState, RoleName};
-use crate::paxos::ballot::NodeId;
 use crate::telemetry::gossip_metrics::{GossipMetrics, STATES};
-use crate::telemetry::log::debug;
-use crate::transport::peers::PeerAddress;
-use crate::transport::peers::gossip::{GossipArrival, GossipLinks};
-use crate::wire::peer::gossip::{decode_gossip, encode_gossip};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use paxos_ssh_core::gossip::ROUND_SECONDS;
+use paxos_ssh_core::gossip::exchange::{Gossip, Seen};
+use paxos_ssh_core::gossip::message::GossipMessage;
+use paxos_ssh_core::gossip::record::{ADDRESS_BYTES_MAX, Report, State};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::log::debug;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -17,9 +17,9 @@
 //! Internal events are never dropped. Their number is bounded because they result from work that
 //! the driver started.
 
+use crate::network::client_threads::defer_wake;
 use crate::node::state::events::{Asked, Event, RequestError};
-use crate::store::request::Request;
-use crate::transport::client_threads::defer_wake;
+use paxos_ssh_core::store::request::Request;
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
@@ -189,7 +189,7 @@ impl Inbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::NodeId;
+    use paxos_ssh_core::paxos::ballot::NodeId;
 
     #[test]
     fn a_flood_of_clients_is_bounded_and_blocks_no_other_events() {

@@ -9,14 +9,14 @@
 //! * A node without a store forwards both kinds of read to another node.
 
 use super::inbox::Inbox;
+use crate::formats::peer::store_call::{Found, Query};
 use crate::node::observe::node_status::StatusCell;
 use crate::node::state::applied::StoreView;
 use crate::node::state::events::{Event, Lookup, Read, Reply, RequestError};
-use crate::store::KeyValue;
-use crate::store::request::Consistency;
-use crate::wire::peer::store_call::{Found, Query};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use paxos_ssh_core::store::KeyValue;
+use paxos_ssh_core::store::request::Consistency;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -6,8 +6,8 @@
 //! it is down, it does not know the new members, and they cannot dial it. The list lets the node
 //! find them. Being listed does not give a peer a role or a vote.
 
+use crate::network::peers::{PeerAddress, Peers};
 use crate::node::members::contacts::Contacts;
-use crate::transport::peers::{PeerAddress, Peers};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

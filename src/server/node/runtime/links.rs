@@ -9,19 +9,19 @@
 
 use super::gossip::GossipInbox;
 use super::inbox::Inbox;
+use crate::formats::peer::envelope::{PeerMessage, decode_peer};
+use crate::network::Lane;
+use crate::network::peers::Peers as SshLinks;
+use crate::network::peers::gossip::GossipArrival;
+use crate::network::server::{LinkDown, PeerEvents};
 use crate::node::state::events::Event;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::BulkLane;
-use crate::paxos::message::{Message, Statement};
-use crate::telemetry::log::{info, warn};
 use crate::telemetry::metrics::Metrics;
-use crate::transport::Lane;
-use crate::transport::peers::Peers as SshLinks;
-use crate::transport::peers::gossip::GossipArrival;
-use crate::transport::server::{LinkDown, PeerEvents};
-use crate::wire::frame::{HEADER_BYTES, HISTORIES_PROTOCOL};
-use crate::wire::peer::envelope::{PeerMessage, decode_peer};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::BulkLane;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_interface::log::{info, warn};
+use paxos_ssh_interface::wire::frame::{HEADER_BYTES, HISTORIES_PROTOCOL};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 

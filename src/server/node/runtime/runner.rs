@@ -1,10 +1,10 @@
 //! The watchdog settings for the driver's event loop, and the logging of protocol events.
 
 use crate::node::observe::status::NODE_LOOP;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::effects::Note;
-use crate::telemetry::log::{error, info, warn};
 use crate::telemetry::watchdog::Watched;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::effects::Note;
+use paxos_ssh_interface::log::{error, info, warn};
 use std::time::Duration;
 
 /// The watchdog reports the loop as stalled if one batch of events takes this long. Processing even
@@ -89,7 +89,7 @@ pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::Ballot;
+    use paxos_ssh_core::paxos::ballot::Ballot;
 
     #[test]
     fn one_pre_vote_is_logged_for_each_period_without_a_leader() {

@@ -5,10 +5,10 @@
 //! *relay*.
 
 use super::survey::Site;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::configuration::Configuration;
-use crate::paxos::follower::direct_read::CONFIRMERS;
-use crate::paxos::follower::two_votes::SHARED_VOTES;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::follower::direct_read::CONFIRMERS;
+use paxos_ssh_core::paxos::follower::two_votes::SHARED_VOTES;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -7,9 +7,9 @@
 //! samples. The median is not affected by short bursts, or by the pause during a leadership
 //! transfer.
 
+use crate::formats::peer::sites::Comparison;
 use crate::node::requests::latencies::RequestStats;
-use crate::paxos::ballot::NodeId;
-use crate::wire::peer::sites::Comparison;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -11,13 +11,13 @@ use super::latency_history::{COMPARED_PERIOD, combined};
 use super::reasons::Reasons;
 use super::survey::{SURVEY_INTERVAL, Survey, proposers};
 use crate::config::leader::LeaderSettings;
+use crate::formats::peer::condition::Condition;
+use crate::formats::peer::sites::{Basis, Comparison, Reason};
 use crate::node::health::faults::Evidence;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::Configuration;
-use crate::wire::peer::condition::Condition;
-use crate::wire::peer::sites::{Basis, Comparison, Reason};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -260,10 +260,10 @@ fn is_healthy(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{ProposerId, VoterGeneration};
-    use crate::paxos::configuration::{ConfigurationNumber, Member, Roles};
-    use crate::paxos::quorum::QuorumSystem;
-    use crate::wire::peer::sites::Distances;
+    use crate::formats::peer::sites::Distances;
+    use paxos_ssh_core::paxos::ballot::{ProposerId, VoterGeneration};
+    use paxos_ssh_core::paxos::configuration::{ConfigurationNumber, Member, Roles};
+    use paxos_ssh_core::paxos::quorum::QuorumSystem;
 
     #[test]
     fn an_idle_leader_does_not_move_away_from_its_last_client() {

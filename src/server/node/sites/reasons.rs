@@ -9,14 +9,14 @@
 //! The site (data centre) of B is then *avoided* for a while: leadership is not transferred there
 //! in order to lower latency.
 
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::sites::{Basis, Placed, Reason, SiteMessage};
 use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::sites::{Basis, Placed, Reason, SiteMessage};
-use crate::wire::show::placement::{PlacementReason, PlacementReport};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::command::show::placement::{PlacementReason, PlacementReport};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //! Packet loss raises this percentile, because it delays a probe until TCP has retransmitted the
 //! packet. The minimum round-trip time would not show the loss.
 
-use crate::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -15,10 +15,10 @@ use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::store_copies::copies_needed;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::message::DiskHealth;
-use crate::telemetry::log::{error, warn};
 use crate::telemetry::snapshot_metrics::SnapshotMetrics;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::message::DiskHealth;
+use paxos_ssh_interface::log::{error, warn};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -11,8 +11,8 @@
 //! copy is *confirmed*, and is treated as an ordinary store from then on.
 
 use crate::disk::snapshots::store_notes::StoreNotes;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::wire::peer::store_claim::HeldSnapshot;
+use crate::formats::peer::store_claim::HeldSnapshot;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

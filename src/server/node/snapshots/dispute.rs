@@ -11,8 +11,8 @@
 use super::digests::{HeldSnapshots, REPORT_INTERVAL};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::members::change::RoleSet;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::members::change::RoleSet;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

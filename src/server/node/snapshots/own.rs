@@ -14,10 +14,10 @@ use super::schedule::{Due, SNAPSHOT_AFTER};
 use crate::disk::snapshots::{Loaded, Snapshot, SnapshotHead, Snapshots};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{ClusterTime, Slot};
-use crate::paxos::depths::Depth;
-use crate::paxos::record::LogPosition;
-use crate::store::engine::Engine;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::record::LogPosition;
+use paxos_ssh_core::store::engine::Engine;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

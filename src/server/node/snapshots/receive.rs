@@ -20,11 +20,11 @@ use crate::node::state::network::Network;
 use crate::node::state::node::Node;
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 
-use crate::paxos::replica::Replica;
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::snapshot_call::SnapshotMessage;
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_core::paxos::replica::Replica;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -13,8 +13,8 @@ use super::schedule::Due;
 use crate::disk::{LOG_IS_GONE, LogDamage};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::Slot;
-use crate::store::versions::SNAPSHOTS_VERSION;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::store::versions::SNAPSHOTS_VERSION;
 use std::time::Duration;
 
 /// How long to wait for all slots of a damaged segment to be chosen, so that one snapshot can

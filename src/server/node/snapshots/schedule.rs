@@ -20,14 +20,14 @@
 
 use crate::disk::engine::MemoryEngine;
 use crate::disk::snapshots::{Snapshot, SnapshotHead};
-use crate::paxos::ballot::{ClusterTime, Slot};
-use crate::paxos::configuration::{Configurations, Genesis};
-use crate::paxos::message::{Entry, Payload};
-use crate::paxos::snapshot::SnapshotPoint;
-use crate::store::Store;
-use crate::store::bundles::{BUNDLES_MAX, FEW_BUNDLES_VERSION, obsolete, place_to_drop};
-use crate::store::versions::{COORDINATION_VERSION, SNAPSHOTS_VERSION};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::paxos::configuration::{Configurations, Genesis};
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::bundles::{BUNDLES_MAX, FEW_BUNDLES_VERSION, obsolete, place_to_drop};
+use paxos_ssh_core::store::versions::{COORDINATION_VERSION, SNAPSHOTS_VERSION};
 use std::collections::VecDeque;
 
 /// The minimum bytes of entries between two snapshots. Without it, a small store would be rewritten
@@ -239,12 +239,12 @@ fn command_bytes(payload: &Payload<Bytes>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
-    use crate::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
-    use crate::paxos::quorum::QuorumSystem;
-    use crate::store::command::SessionId;
-    use crate::store::machine::Contents;
-    use crate::store::operation::{Command, Operation};
+    use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId, ProposerId, VoterGeneration};
+    use paxos_ssh_core::paxos::configuration::{Configuration, ConfigurationNumber, Member, Roles};
+    use paxos_ssh_core::paxos::quorum::QuorumSystem;
+    use paxos_ssh_core::store::command::SessionId;
+    use paxos_ssh_core::store::machine::Contents;
+    use paxos_ssh_core::store::operation::{Command, Operation};
 
     fn genesis() -> Genesis {
         let proposer = Some(ProposerId::new(1).unwrap());

@@ -9,8 +9,8 @@
 
 use crate::disk::snapshots::{PieceWanted, Snapshots};
 use crate::node::state::world::TICK;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::depths::Depth;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::depths::Depth;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use crate::disk::snapshots::{Loaded, RebuildStep, Snapshots};
 use crate::node::state::applied::drop_in_background;
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::Slot;
-use crate::telemetry::log::info;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_interface::log::info;
 use std::time::Duration;
 
 /// If the store has at least this size, the node drops it before loading a peer's snapshot. A

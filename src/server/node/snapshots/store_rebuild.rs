@@ -20,10 +20,10 @@ use crate::disk::snapshots::Loaded;
 use crate::node::state::applied::{Applied, drop_in_background};
 use crate::node::state::node::Node;
 use crate::node::state::world::World;
-use crate::paxos::ballot::Slot;
-use crate::paxos::effects::LogRead;
-use crate::paxos::message::Entry;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::effects::LogRead;
+use paxos_ssh_core::paxos::message::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -10,19 +10,19 @@
 //! * The file is for a different cluster. This is reported as an error.
 
 use super::restored::first_snapshot;
-use crate::advice::Advise;
 use crate::disk::files::Storage;
 use crate::disk::log::DiskLog;
 use crate::disk::snapshots::reader::SnapshotError;
 use crate::disk::{Log, LogEvent};
-use crate::paxos::ballot::NodeId;
-use crate::paxos::members::unsafe_recovery::UnsafeRecoveryError;
-use crate::paxos::record::{Record, Recovered};
-use crate::telemetry::log::info;
-use crate::wire::error::Code;
-use crate::wire::log::genesis::{BACKUP_FILE, GenesisError, decode_genesis};
-use crate::wire::log::recovery_file::RecoveryFileError;
+use crate::formats::log::genesis::{BACKUP_FILE, GenesisError, decode_genesis};
+use crate::formats::log::recovery_file::RecoveryFileError;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::members::unsafe_recovery::UnsafeRecoveryError;
+use paxos_ssh_core::paxos::record::{Record, Recovered};
+use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::log::info;
+use paxos_ssh_interface::wire::error::Code;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -107,7 +107,7 @@ pub enum FoundingError {
     Slow(Duration),
     /// The log contradicts itself.
     #[error("cannot initialize the log: {0}")]
-    Replay(#[from] crate::paxos::record::ReplayError),
+    Replay(#[from] paxos_ssh_core::paxos::record::ReplayError),
 }
 
 impl Advise for FoundingError {

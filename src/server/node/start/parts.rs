@@ -3,10 +3,10 @@
 use crate::config::TimeoutBounds;
 use crate::disk::snapshots::{Loaded, Snapshots};
 use crate::node::state::applied::BundleValidator;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::record::Recovered;
 use crate::telemetry::metrics::ConsensusMetrics;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::record::Recovered;
 
 /// The arguments of `Driver::new`.
 pub struct Parts<L, P, W> {

@@ -13,10 +13,10 @@ use super::genesis::FoundingError;
 use crate::disk::files::Storage;
 use crate::disk::snapshots::SnapshotHead;
 use crate::disk::snapshots::backup::{BackupFile, restore};
-use crate::paxos::ballot::{ClusterTime, NodeId, Slot};
-use crate::paxos::snapshot::SnapshotPoint;
-use crate::telemetry::log::info;
-use crate::wire::log::genesis::{BACKUP_FILE, GenesisFile};
+use crate::formats::log::genesis::{BACKUP_FILE, GenesisFile};
+use paxos_ssh_core::paxos::ballot::{ClusterTime, NodeId, Slot};
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_interface::log::info;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Applies an *unsafe recovery* to this node's log. Such a recovery restarts a cluster from its
 //! surviving nodes after a permanent loss of quorum. See
-//! [`crate::paxos::members::unsafe_recovery`].
+//! [`paxos_ssh_core::paxos::members::unsafe_recovery`].
 //!
 //! The recovery is described by a file in the data directory. The node applies the file durably at
 //! startup, before it responds to any message, and then removes the file. Applying is idempotent,
@@ -9,15 +9,15 @@
 use super::genesis::{FoundingError, append, consumed, read_optional};
 use crate::disk::LogEvent;
 use crate::disk::log::DiskLog;
+use crate::formats::log::recovery_file::{RECOVERY_FILE, decode_recovery};
 use crate::node::rollback::identity;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::members::unsafe_recovery::{
+use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::members::unsafe_recovery::{
     UnsafeRecovery, UnsafeRecoveryError, recovery_records,
 };
-use crate::paxos::record::{Record, Recovered};
-use crate::telemetry::log::warn;
-use crate::wire::log::recovery_file::{RECOVERY_FILE, decode_recovery};
-use bytes::Bytes;
+use paxos_ssh_core::paxos::record::{Record, Recovered};
+use paxos_ssh_interface::log::warn;
 use std::path::Path;
 use std::sync::mpsc::Receiver;
 

@@ -7,13 +7,13 @@
 
 use super::own_votes::OwnVotes;
 use crate::disk::{Log, LogDamage, Obstacle};
-use crate::paxos::ballot::Slot;
-use crate::paxos::depths::Depth;
-use crate::paxos::effects::{Effects, LogRead, Note, PendingPledge};
-use crate::paxos::message::Pledge;
-use crate::paxos::record::{LogPosition, Record};
-use crate::paxos::rollback::{HighestPledge, Memory};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::effects::{Effects, LogRead, Note, PendingPledge};
+use paxos_ssh_core::paxos::message::Pledge;
+use paxos_ssh_core::paxos::record::{LogPosition, Record};
+use paxos_ssh_core::paxos::rollback::{HighestPledge, Memory};
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -21,31 +21,31 @@ use crate::disk::engine::MemoryEngine;
 pub(crate) use crate::disk::engine::old_views::drop_in_background;
 use crate::disk::read_ahead::read_ahead;
 use crate::disk::snapshots::{Loaded, Snapshot};
+use crate::network::keyring::succession::Published;
 use crate::node::snapshots::schedule::{Due, DueSnapshots};
-use crate::paxos::ballot::{ClusterTime, Slot};
-use crate::paxos::configuration::Genesis;
-use crate::paxos::message::{Entry, Payload};
-use crate::paxos::replica::Replica;
-use crate::store::Store;
-use crate::store::engine::Engine;
-use crate::store::machine::Contents;
-use crate::store::operation::Operation;
-use crate::store::order::{EntryValidity, TermTracker};
-use crate::store::outcome::Outcome;
-use crate::store::prefixes::Prefixes;
-use crate::store::upkeep::Upkeep;
-use crate::store::versions::{COORDINATION_VERSION, SERVING_VERSION};
-use crate::transport::pki::succession::Published;
-use crate::wire::build::Build;
-use crate::wire::log::command::written_key;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use paxos_ssh_core::codec::command::written_key;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::paxos::configuration::Genesis;
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::replica::Replica;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::engine::Engine;
+use paxos_ssh_core::store::machine::Contents;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::order::{EntryValidity, TermTracker};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::prefixes::Prefixes;
+use paxos_ssh_core::store::upkeep::Upkeep;
+use paxos_ssh_core::store::versions::{COORDINATION_VERSION, SERVING_VERSION};
+use paxos_ssh_interface::wire::build::Build;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// An immutable view of the store, which readers share without locks.
-pub type StoreView = crate::store::View<<MemoryEngine as Engine>::Snapshot>;
+pub type StoreView = paxos_ssh_core::store::View<<MemoryEngine as Engine>::Snapshot>;
 
 /// A slot that was applied.
 pub(crate) struct Executed {
@@ -596,9 +596,9 @@ impl Applied {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::command::SessionId;
-    use crate::store::operation::Command;
-    use crate::wire::log::command::encode_command;
+    use paxos_ssh_core::codec::command::encode_command;
+    use paxos_ssh_core::store::command::SessionId;
+    use paxos_ssh_core::store::operation::Command;
 
     fn entry(operation: Operation) -> Entry<Bytes> {
         let command = Command {

@@ -16,11 +16,11 @@ use super::network::Network;
 use super::node::Node;
 use super::peers::Peers;
 use super::world::{TICK, World};
-use crate::paxos::ballot::{ClusterTime, NodeId};
-use crate::store::sessions::REQUEST_ID_KEPT_MIN;
-use crate::wire::frame::TIME_PROTOCOL;
-use crate::wire::peer::envelope::PeerMessage;
-use crate::wire::peer::store_call::{StoreCall, TimeReport};
+use crate::formats::peer::envelope::PeerMessage;
+use crate::formats::peer::store_call::{StoreCall, TimeReport};
+use paxos_ssh_core::paxos::ballot::{ClusterTime, NodeId};
+use paxos_ssh_core::store::sessions::REQUEST_ID_KEPT_MIN;
+use paxos_ssh_interface::wire::frame::TIME_PROTOCOL;
 use std::collections::VecDeque;
 use std::time::Duration;
 

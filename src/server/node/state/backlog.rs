@@ -10,14 +10,14 @@
 
 use super::world::{AppliedSlot, SlotTask};
 use crate::disk::engine::MemoryEngine;
-use crate::paxos::ballot::{ClusterTime, Slot};
-use crate::paxos::depths::Depth;
-use crate::paxos::message::Entry;
-use crate::store::Store;
-use crate::store::cost::BYTES_PER_UNIT;
-use crate::store::machine::Contents;
-use crate::store::outcome::Outcome;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::message::Entry;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::cost::BYTES_PER_UNIT;
+use paxos_ssh_core::store::machine::Contents;
+use paxos_ssh_core::store::outcome::Outcome;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -173,11 +173,11 @@ impl LargeSlot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::command::SessionId;
-    use crate::store::operation::{Command, Operation};
-    use crate::store::range::KeyRange;
-    use crate::store::request::Request;
-    use crate::store::txn::{Compare, Op, Relation, Target, Txn};
+    use paxos_ssh_core::store::command::SessionId;
+    use paxos_ssh_core::store::operation::{Command, Operation};
+    use paxos_ssh_core::store::range::KeyRange;
+    use paxos_ssh_core::store::request::Request;
+    use paxos_ssh_core::store::txn::{Compare, Op, Relation, Target, Txn};
 
     fn apply(store: &mut Store<MemoryEngine>, operation: Operation) -> Option<Outcome> {
         let slot = store.applied().next();

@@ -1,13 +1,13 @@
 //! Identifies the client that sent a request: its user, its connection, and whether it is still
 //! connected. Load is tracked per [tenant](crate::tenants).
 
-use crate::paxos::ballot::ClusterTime;
-use crate::store::leases::holders::Visibility;
-use crate::store::leases::scope::{LoginName, Requester, Scope};
-use crate::store::range::KeyRange;
 use crate::tenants::Tenant;
 use crate::tenants::activity::Activity;
 use crate::tenants::fair_queue::ConnectionKey;
+use paxos_ssh_core::paxos::ballot::ClusterTime;
+use paxos_ssh_core::store::leases::holders::Visibility;
+use paxos_ssh_core::store::leases::scope::{LoginName, Requester, Scope};
+use paxos_ssh_core::store::range::KeyRange;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};

@@ -14,7 +14,7 @@
 //!
 //! All local times are readings of [`World::steady`](super::world::World::steady).
 
-use crate::paxos::ballot::ClusterTime;
+use paxos_ssh_core::paxos::ballot::ClusterTime;
 use std::time::Duration;
 
 /// The last applied timestamp, and the local time at which it was applied.

@@ -1,10 +1,10 @@
 //! Decodes a chosen entry before it is applied.
 
-use crate::paxos::message::{Entry, Payload};
-use crate::store::machine::Contents;
-use crate::wire::log::command::{decode_command, publishes_bundle};
-use crate::wire::log::marks::{decode_renewal, decode_upkeep, split_mark, split_sent_after};
 use bytes::Bytes;
+use paxos_ssh_core::codec::command::{decode_command, publishes_bundle};
+use paxos_ssh_core::codec::marks::{decode_renewal, decode_upkeep, split_mark, split_sent_after};
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::store::machine::Contents;
 
 /// Decodes the parts of an entry that this node needs.
 #[inline]

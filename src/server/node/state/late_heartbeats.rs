@@ -11,11 +11,11 @@
 //! saturated, or if this node is the leader and is itself sending large messages.
 
 use super::world::TICK;
-use crate::paxos::ballot::NodeId;
-use crate::paxos::follower::direct_read::token_in;
-use crate::paxos::message::{Message, Statement};
-use crate::paxos::timing::Timing;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::follower::direct_read::token_in;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::timing::Timing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -137,8 +137,8 @@ impl LateHeartbeats {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{Ballot, Slot};
-    use crate::paxos::configuration::ConfigurationNumber;
+    use paxos_ssh_core::paxos::ballot::{Ballot, Slot};
+    use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
 
     /// Returns the ticks at which a heartbeat received at tick 0 is redelivered.
     fn repeated(then: Statement<Bytes>, bytes_at: impl Fn(u32) -> u32) -> Vec<u32> {

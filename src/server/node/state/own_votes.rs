@@ -2,7 +2,7 @@
 //!
 //! Nodes remember the highest *pledge* (promise or vote) that they have received from each
 //! acceptor, and echo it back. If the acceptor has no record of making that pledge, its log must
-//! have been restored to an older state (see [`rollback`](crate::paxos::rollback)).
+//! have been restored to an older state (see [`rollback`](paxos_ssh_core::paxos::rollback)).
 //!
 //! A leader counts its own votes without sending a message, so this check would miss the loss of
 //! those votes. The leader therefore sends its newest durable vote as an ordinary `Accepted`
@@ -12,11 +12,11 @@
 //! A vote must never be reported after this node has sent a pledge with a higher ballot. `take_due`
 //! explains why.
 
-use crate::paxos::ballot::{Ballot, NodeId};
-use crate::paxos::configuration::Configuration;
-use crate::paxos::message::Pledge;
-use crate::paxos::rollback::HighestPledge;
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId};
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::message::Pledge;
+use paxos_ssh_core::paxos::rollback::HighestPledge;
 use std::time::Duration;
 
 /// The minimum interval between reports. A rollback may go unnoticed if it loses only the votes
@@ -92,7 +92,7 @@ pub(crate) fn rollback_reporters(me: NodeId, configuration: &Configuration) -> V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::ballot::{Incarnation, ProposalNumber, Slot, VoterGeneration};
+    use paxos_ssh_core::paxos::ballot::{Incarnation, ProposalNumber, Slot, VoterGeneration};
 
     fn vote(number: u64, slot: u64) -> Pledge<Bytes> {
         let number = ProposalNumber::from_raw(number);

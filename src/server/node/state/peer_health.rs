@@ -12,16 +12,16 @@
 
 use super::distance::Distance;
 use super::timeouts::Smoothed;
+use crate::formats::peer::condition::Condition;
+use crate::formats::peer::member_call::{KnownMembers, MemberSpace};
 use crate::node::observe::status::PeerState;
-use crate::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
-use crate::paxos::configuration::{Configuration, ConfigurationNumber};
-use crate::paxos::depths::Depth;
-use crate::paxos::effects::Outgoing;
-use crate::paxos::follower::direct_read::token_in;
-use crate::paxos::message::{DiskHealth, Message, Statement};
-use crate::wire::peer::condition::Condition;
-use crate::wire::peer::member_call::{KnownMembers, MemberSpace};
 use bytes::Bytes;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{Configuration, ConfigurationNumber};
+use paxos_ssh_core::paxos::depths::Depth;
+use paxos_ssh_core::paxos::effects::Outgoing;
+use paxos_ssh_core::paxos::follower::direct_read::token_in;
+use paxos_ssh_core::paxos::message::{DiskHealth, Message, Statement};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -526,7 +526,7 @@ impl PeerTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::paxos::message::DiskHealth;
+    use paxos_ssh_core::paxos::message::DiskHealth;
 
     const PEER: NodeId = NodeId(2);
 

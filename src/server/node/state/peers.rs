@@ -1,11 +1,11 @@
 //! How a node reaches other nodes: over SSH in production, and in memory in tests.
 
-use crate::paxos::ballot::NodeId;
-use crate::paxos::lanes::BulkLane;
-use crate::transport::peers::PeerAddress;
-use crate::transport::peers::routes::Reach;
-use crate::transport::processes::LinkFindings;
-use crate::wire::peer::envelope::PeerMessage;
+use crate::formats::peer::envelope::PeerMessage;
+use crate::network::peers::PeerAddress;
+use crate::network::peers::routes::Reach;
+use crate::network::processes::LinkFindings;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::BulkLane;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The transport to other nodes. It may drop, duplicate, delay and reorder messages, but must not

@@ -6,10 +6,10 @@
 //! would not help, because the read would start over. It would also abort the paginated listings
 //! that other clients are reading from the current upstream.
 
-use crate::store::answer::{Purpose, Question};
-use crate::store::leases::scope::Requester;
-use crate::store::request::Request;
-use crate::store::txn::Txn;
+use paxos_ssh_core::store::answer::{Purpose, Question};
+use paxos_ssh_core::store::leases::scope::Requester;
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::txn::Txn;
 use std::time::Duration;
 
 /// The interval between probes. It is short enough that several probes are sent before an

@@ -1,10 +1,10 @@
 //! Why a node cannot rebuild its store when it starts.
 
-use crate::advice::Advise;
 use crate::disk::LogError;
 use crate::node::start::genesis::may_pass;
-use crate::paxos::ballot::Slot;
-use crate::wire::error::Code;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::wire::error::Code;
 
 /// The store cannot be rebuilt from the log.
 #[derive(Debug, thiserror::Error)]

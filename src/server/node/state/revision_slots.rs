@@ -3,8 +3,8 @@
 //! Revisions and slots are counted separately, because many slots change no key. This index is not
 //! replicated state: a node fills it while it applies slots, and snapshots do not contain it.
 
-use crate::paxos::ballot::Slot;
-use crate::store::request::Request;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::store::request::Request;
 use std::collections::VecDeque;
 
 /// The maximum number of revisions in the index. A full index takes 512 KiB.

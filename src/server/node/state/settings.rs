@@ -1,7 +1,7 @@
 //! Converts the node's settings to the form that the transport uses.
 
 use crate::config::{Settings, SshSettings};
-use crate::transport::settings::Settings as TransportSettings;
+use paxos_ssh_interface::transport::settings::Settings as TransportSettings;
 
 /// Returns the settings for the SSH server and for connections to peers.
 pub(crate) fn transport(settings: &Settings) -> TransportSettings {

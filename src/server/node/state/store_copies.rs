@@ -3,8 +3,8 @@
 
 use super::node::Node;
 use super::world::World;
-use crate::paxos::ballot::{NodeId, Slot};
-use crate::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How far each learner's store is durable.

@@ -6,7 +6,7 @@
 
 use super::world::TICK;
 use crate::config::Timeouts;
-use crate::paxos::timing::Timing;
+use paxos_ssh_core::paxos::timing::Timing;
 use std::time::Duration;
 
 /// The election timeout spans at least this many round trips.

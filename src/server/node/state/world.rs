@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-pub use crate::wire::log::value::TICK;
+pub use paxos_ssh_core::codec::value::TICK;
 
 /// The result of applying an expensive slot on another thread, before it is delivered to the driver
 /// (the node's event loop).
 #[non_exhaustive]
 pub struct AppliedSlot {
-    /// The units of work that applying the slot took. See [`crate::store::cost`].
+    /// The units of work that applying the slot took. See [`paxos_ssh_core::store::cost`].
     pub work: u64,
     /// Delivers the result to the driver.
     pub deliver: Box<dyn FnOnce() + Send>,

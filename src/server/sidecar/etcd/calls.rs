@@ -20,12 +20,12 @@ use crate::etcd::status::{
 };
 use crate::tenants::Resource;
 use crate::tenants::revocable::RevocablePermit;
-use crate::transport::when_woken::when_woken;
 use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper::body::Incoming;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, ORIGIN};
 use hyper::http::request::Parts;
 use hyper::{Request, Response, StatusCode};
+use paxos_ssh_interface::transport::when_woken::when_woken;
 use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;

@@ -6,11 +6,11 @@ use super::{Etcd, POLL_INTERVAL};
 use crate::api::http::preferences::parse_bool;
 use crate::etcd::messages::{HealthRequest, HealthResponse};
 use crate::etcd::status::{NOT_FOUND, Status};
-use crate::store::request::Consistency;
 use crate::telemetry::metrics::to_prometheus;
-use crate::wire::error::{Code, Failure};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Response, StatusCode, Uri};
+use paxos_ssh_core::store::request::Consistency;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::json;
 use std::sync::Arc;
 

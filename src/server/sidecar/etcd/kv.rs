@@ -9,16 +9,16 @@ use crate::etcd::messages::{
     RangeResponse, RequestOp, ResponseOp, TxnRequest, TxnResponse,
 };
 use crate::etcd::status::Status;
-use crate::recipes::txn_results::{fetch_missing, wrote};
 use crate::sidecar::keys::log_refusal;
-use crate::store::answer::RESPONSE_BYTES_MAX;
-use crate::store::command::{Condition, LARGE_VALUE_BYTES_MAX};
-use crate::store::request::{Consistency, Request, Response, bytes_of_results};
-use crate::store::txn::{Op, OpResult, Txn};
 use crate::tenants::Resource;
 use crate::tenants::pool::Permit;
-use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::mismatch;
+use paxos_ssh_core::store::answer::RESPONSE_BYTES_MAX;
+use paxos_ssh_core::store::command::{Condition, LARGE_VALUE_BYTES_MAX};
+use paxos_ssh_core::store::request::{Consistency, Request, Response, bytes_of_results};
+use paxos_ssh_core::store::txn::{Op, OpResult, Txn};
+use paxos_ssh_interface::recipes::txn_results::{fetch_missing, wrote};
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::rpc::mismatch;
 use prost::Message;
 use std::sync::Arc;
 

@@ -8,14 +8,14 @@ use crate::etcd::messages::{
     TimeToLiveResponse,
 };
 use crate::etcd::status::Status;
-use crate::recipes::KvClient;
-use crate::recipes::remainder;
-use crate::store::leases::{LeaseInfo, TTL_SECONDS_MAX};
-use crate::store::range::LeaseId;
-use crate::store::request::{Request, Response};
-use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::mismatch;
 use futures::stream::{FuturesOrdered, StreamExt};
+use paxos_ssh_core::store::leases::{LeaseInfo, TTL_SECONDS_MAX};
+use paxos_ssh_core::store::range::LeaseId;
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_interface::recipes::KvClient;
+use paxos_ssh_interface::recipes::remainder;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::rpc::mismatch;
 use std::sync::Arc;
 use std::time::Instant;
 

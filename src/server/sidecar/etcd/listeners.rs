@@ -11,8 +11,8 @@ use crate::api::socket::Socket;
 use crate::sidecar::etcd_settings::{AuthSetting, Port};
 use crate::sidecar::settings::SidecarSettings;
 use crate::sidecar::{bind, token};
-use crate::telemetry::log::{info, warn};
-use crate::wire::error::Failure;
+use paxos_ssh_interface::log::{info, warn};
+use paxos_ssh_interface::wire::error::Failure;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 

@@ -10,18 +10,18 @@ use crate::etcd::messages::{
     LeaderResponse, LockResponse, UnlockRequest,
 };
 use crate::etcd::status::{Status, UNAVAILABLE, UNKNOWN};
-use crate::recipes::candidates;
-use crate::recipes::lock::QueueEntry;
-use crate::recipes::observer::Observer;
 use crate::sidecar::locks::LockRequest;
-use crate::store::locks::{first_of, is_candidate};
-use crate::store::range::{KeyRange, LeaseId};
-use crate::store::request::Consistency;
-use crate::store::txn::{Attach, Compare, Op, OpResult, Relation, Txn, TxnResult};
-use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::mismatch;
-use crate::wire::words::recipe::LockPlan;
 use bytes::Bytes;
+use paxos_ssh_core::store::locks::{first_of, is_candidate};
+use paxos_ssh_core::store::range::{KeyRange, LeaseId};
+use paxos_ssh_core::store::request::Consistency;
+use paxos_ssh_core::store::txn::{Attach, Compare, Op, OpResult, Relation, Txn, TxnResult};
+use paxos_ssh_interface::command::words::recipe::LockPlan;
+use paxos_ssh_interface::recipes::candidates;
+use paxos_ssh_interface::recipes::lock::QueueEntry;
+use paxos_ssh_interface::recipes::observer::Observer;
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::rpc::mismatch;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;

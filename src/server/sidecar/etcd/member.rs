@@ -10,11 +10,11 @@ use crate::etcd::messages::{
     MemberListResponse, MoveLeaderRequest, StatusResponse,
 };
 use crate::etcd::status::{Status, UNIMPLEMENTED};
-use crate::recipes::watch::Pages;
-use crate::store::range::KeyRange;
-use crate::wire::show::probe::Probe;
-use crate::wire::words::request::Verb;
 use hyper::header::{HOST, HeaderMap};
+use paxos_ssh_core::store::range::KeyRange;
+use paxos_ssh_interface::command::show::probe::Probe;
+use paxos_ssh_interface::command::words::request::Verb;
+use paxos_ssh_interface::recipes::watch::Pages;
 use prost::Message;
 use sha2::{Digest, Sha256};
 use std::net::SocketAddr;

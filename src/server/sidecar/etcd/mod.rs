@@ -52,17 +52,19 @@ use super::limiter::{Drain, RequestLimiter};
 use super::metrics::{Interface, Metrics};
 use crate::etcd::messages::Header;
 use crate::etcd::status::{FAILED_PRECONDITION, INTERNAL, INVALID_ARGUMENT, Status};
-use crate::recipes::{KvClient, PendingResponse};
-use crate::telemetry::log::{debug, warn};
 use crate::tenants::activity::Activity;
 use crate::tenants::pool::Pool;
 use crate::tenants::revocable::RevocablePool;
 use crate::tenants::{Resource, Tenant};
-use crate::transport::pki::delegation::Delegation;
-use crate::wire::client_request::{Consistency, Effect, Request, Response, Txn, TxnResult};
-use crate::wire::error::{Code, Failure};
-use crate::wire::rpc::mismatch;
 use memory::Account;
+use paxos_ssh_interface::log::{debug, warn};
+use paxos_ssh_interface::recipes::{KvClient, PendingResponse};
+use paxos_ssh_interface::transport::pki::delegation::Delegation;
+use paxos_ssh_interface::wire::client_request::{
+    Consistency, Effect, Request, Response, Txn, TxnResult,
+};
+use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::rpc::mismatch;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};

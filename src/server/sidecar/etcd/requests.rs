@@ -7,10 +7,12 @@ use crate::etcd::messages::{
     self as etcd, DeleteRequest, KeyValue, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
 use crate::etcd::status::{INVALID_ARGUMENT, Status};
-use crate::store::command::KEY_BYTES_MAX;
-use crate::store::range::{Detail, Item, KeyRange, LeaseId, RangeRead, SortBy};
-use crate::store::txn::{Attach, Compare, Op, Relation, TXN_OPERATIONS_MAX, Target, Txn, TxnError};
 use bytes::Bytes;
+use paxos_ssh_core::store::command::KEY_BYTES_MAX;
+use paxos_ssh_core::store::range::{Detail, Item, KeyRange, LeaseId, RangeRead, SortBy};
+use paxos_ssh_core::store::txn::{
+    Attach, Compare, Op, Relation, TXN_OPERATIONS_MAX, Target, Txn, TxnError,
+};
 
 pub(super) fn key_value(item: Item) -> KeyValue {
     KeyValue {

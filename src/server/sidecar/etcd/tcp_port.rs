@@ -4,9 +4,9 @@
 use crate::api::http::Listener;
 use crate::etcd::ports::Networks;
 use crate::sidecar::{cannot_listen, try_listen};
-use crate::telemetry::log::{info, warn};
 use crate::telemetry::throttle::throttled;
-use crate::wire::error::Failure;
+use paxos_ssh_interface::log::{info, warn};
+use paxos_ssh_interface::wire::error::Failure;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::{self, ErrorKind::AddrInUse};
 use std::net::SocketAddr;

@@ -3,10 +3,10 @@
 //! The names of keys play no part: any key with a lease may be a lock, because clients such as
 //! etcd's build locks from ordinary transactions.
 
-use crate::wire::client_request::{
+use bytes::Bytes;
+use paxos_ssh_interface::wire::client_request::{
     Attach, Consistency, Item, KeyRange, LeaseId, Op, OpResult, Request, Response, Txn,
 };
-use bytes::Bytes;
 
 /// Something that a request may do, in any branch of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use crate::coordination::{Background, one_node, sh, shell};
 use crate::{exit, permit};
 use paxos_ssh_client::Client;
 use paxos_ssh_client::endpoint::NodeEndpoint;
-use paxos_ssh_protocol::transport::client::credentials::load_certificate;
+use paxos_ssh_interface::transport::client::credentials::load_certificate;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

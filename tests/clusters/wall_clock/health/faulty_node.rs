@@ -4,7 +4,7 @@
 //! the node. A fault is active while its marker file exists in the node's data directory.
 
 use super::probe::Probe;
-use paxos_ssh_controller::cli::daemon;
+use paxos_ssh_cli::daemon;
 use paxos_ssh_server::disk::files::Handle;
 use rustix::process::{Pid, Signal, kill_process};
 use std::path::PathBuf;

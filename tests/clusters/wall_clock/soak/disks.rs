@@ -8,7 +8,7 @@ use bytes::Bytes;
 use paxos_ssh_client::cluster::Cluster as Client;
 use paxos_ssh_client::internal::Submit;
 use paxos_ssh_client::ssh_config::Node;
-use paxos_ssh_protocol::wire::client_request::ClientRequest;
+use paxos_ssh_interface::wire::client_request::ClientRequest;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};

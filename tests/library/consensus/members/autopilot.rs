@@ -3,9 +3,9 @@
 
 use super::{DriverCluster, LEARNER, add, name, other_nodes, promote};
 use crate::driver_fixture::{Pending, identity};
-use paxos_ssh_protocol::paxos::ballot::{NodeId, VoterGeneration};
-use paxos_ssh_protocol::paxos::members::change::RoleSet;
-use paxos_ssh_protocol::wire::show::event::What;
+use paxos_ssh_core::paxos::ballot::{NodeId, VoterGeneration};
+use paxos_ssh_core::paxos::members::change::RoleSet;
+use paxos_ssh_interface::command::show::event::What;
 use paxos_ssh_server::config::autopilot::{AutopilotMode, AutopilotSettings};
 use paxos_ssh_server::node::observe::recorder::Recalled;
 use paxos_ssh_server::node::observe::status::AutopilotStatus;

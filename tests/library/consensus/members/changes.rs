@@ -9,12 +9,12 @@ use super::{
     remove,
 };
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::VoterGeneration;
-use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
-use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::wire::error::Code::{Busy, ConditionFailed, NotFound};
+use paxos_ssh_core::paxos::ballot::VoterGeneration;
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_interface::wire::error::Code::{Busy, ConditionFailed, NotFound};
 use paxos_ssh_server::node::state::events::RequestError;
 
 #[test]

@@ -6,10 +6,10 @@
 
 use super::{ACCEPTOR, DriverCluster, LEARNER, NO_ROLES, demote, other_nodes, promote};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::members::change::MemberChange;
-use paxos_ssh_protocol::store::engine::{Batch, Change, Engine, ReadEngine, Space};
-use paxos_ssh_protocol::store::{KeyValue, Store};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::members::change::MemberChange;
+use paxos_ssh_core::store::engine::{Batch, Change, Engine, ReadEngine, Space};
+use paxos_ssh_core::store::{KeyValue, Store};
 use paxos_ssh_server::disk::snapshots::Loaded;
 use paxos_ssh_server::disk::snapshots::reader::check;
 use paxos_ssh_server::node::state::events::{Event, Transfer};

@@ -7,9 +7,9 @@
 
 use super::{ME, N2, N3, Node, accept, ballot, generation, heartbeat, heartbeat_ack, prepare};
 use crate::consensus::TIMING;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, ClusterTime, Incarnation, NodeId, Slot};
-use paxos_ssh_protocol::paxos::effects::Note;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload, Pledge, Statement, Vote};
+use paxos_ssh_core::paxos::ballot::{Ballot, ClusterTime, Incarnation, NodeId, Slot};
+use paxos_ssh_core::paxos::effects::Note;
+use paxos_ssh_core::paxos::message::{Entry, Payload, Pledge, Statement, Vote};
 use std::sync::Arc;
 
 /// The scenario: the leader is gone and all proposers have restarted.

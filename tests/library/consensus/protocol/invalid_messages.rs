@@ -3,13 +3,13 @@
 
 use super::{ME, N2, N3, Node, accept, ballot, generation, heartbeat, prepare};
 use crate::consensus::TIMING;
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     Ballot, COUNTER_JUMP_MAX, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::effects::{Offence, Token};
-use paxos_ssh_protocol::paxos::message::{Entry, Message, Pledge, Statement};
-use paxos_ssh_protocol::paxos::record::Recovered;
-use paxos_ssh_protocol::paxos::replica::{Replica, Start};
+use paxos_ssh_core::paxos::effects::{Offence, Token};
+use paxos_ssh_core::paxos::message::{Entry, Message, Pledge, Statement};
+use paxos_ssh_core::paxos::record::Recovered;
+use paxos_ssh_core::paxos::replica::{Replica, Start};
 use std::sync::Arc;
 
 #[test]

@@ -7,14 +7,14 @@ mod replication;
 
 use super::start_replica;
 use crate::driver_fixture::{all_roles, genesis};
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     Ballot, ClusterTime, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::configuration::{ConfigurationNumber, Roles};
-use paxos_ssh_protocol::paxos::effects::{Effects, Note, Offence};
-use paxos_ssh_protocol::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Statement};
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::replica::Replica;
+use paxos_ssh_core::paxos::configuration::{ConfigurationNumber, Roles};
+use paxos_ssh_core::paxos::effects::{Effects, Note, Offence};
+use paxos_ssh_core::paxos::message::{DiskHealth, Entry, Message, Payload, Pledge, Statement};
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::replica::Replica;
 use std::sync::Arc;
 
 const ME: NodeId = NodeId(1);

@@ -5,10 +5,10 @@
 //! also reports all slots up to `chosen` as chosen. A pledge is a promise or a vote.
 
 use super::{N2, N3, Node, accept, ballot, heartbeat, heartbeat_ack, prepare};
-use paxos_ssh_protocol::paxos::ballot::{Incarnation, Slot};
-use paxos_ssh_protocol::paxos::effects::{Rejection, Token};
-use paxos_ssh_protocol::paxos::message::Statement;
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record};
+use paxos_ssh_core::paxos::ballot::{Incarnation, Slot};
+use paxos_ssh_core::paxos::effects::{Rejection, Token};
+use paxos_ssh_core::paxos::message::Statement;
+use paxos_ssh_core::paxos::record::{LogPosition, Record};
 
 #[test]
 fn a_promise_is_sent_only_after_its_log_record_is_durable() {

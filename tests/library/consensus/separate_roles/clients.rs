@@ -4,11 +4,11 @@
 use super::{A1, A2, CLIENT, L1, Node, P1, ack, ballot, generation, heartbeat};
 use crate::consensus::TIMING;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
-use paxos_ssh_protocol::paxos::effects::{Note, Rejection, Token};
-use paxos_ssh_protocol::paxos::message::Statement;
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_core::paxos::effects::{Note, Rejection, Token};
+use paxos_ssh_core::paxos::message::Statement;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
 
 #[test]
 fn a_client_fetches_entries_only_to_learn_a_newer_configuration() {

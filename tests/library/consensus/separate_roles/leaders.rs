@@ -9,11 +9,11 @@ use super::{
     heartbeat,
 };
 use crate::consensus::TIMING;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::ConfigurationNumber;
-use paxos_ssh_protocol::paxos::effects::{Note, Offence, Token};
-use paxos_ssh_protocol::paxos::leadership_transfer::Stays;
-use paxos_ssh_protocol::paxos::message::{Entry, Pledge, Statement, Vote};
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
+use paxos_ssh_core::paxos::effects::{Note, Offence, Token};
+use paxos_ssh_core::paxos::leadership_transfer::Stays;
+use paxos_ssh_core::paxos::message::{Entry, Pledge, Statement, Vote};
 use std::sync::Arc;
 
 #[test]

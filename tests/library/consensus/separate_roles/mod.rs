@@ -8,20 +8,20 @@ mod leaders;
 mod votes;
 
 use super::start_replica;
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::paxos::ballot::{
     Ballot, ClusterId, ClusterTime, Incarnation, NodeId, ProposalNumber, ProposerId, Slot,
     VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::configuration::{
+use paxos_ssh_core::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
 };
-use paxos_ssh_protocol::paxos::effects::Effects;
-use paxos_ssh_protocol::paxos::message::{
+use paxos_ssh_core::paxos::effects::Effects;
+use paxos_ssh_core::paxos::message::{
     DiskHealth, Entry, Message, Payload, Pledge, Statement, Value,
 };
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::replica::Replica;
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::replica::Replica;
 use std::sync::Arc;
 
 /// The maximum number of open slots. It is small, so that a lagging node soon falls out of the

@@ -10,10 +10,10 @@ use super::{
     entry, generation,
 };
 use crate::consensus::TIMING;
-use paxos_ssh_protocol::paxos::ballot::{Slot, VoterGeneration};
-use paxos_ssh_protocol::paxos::effects::{Note, Offence};
-use paxos_ssh_protocol::paxos::message::{Entry, Payload, Pledge, Statement};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::ballot::{Slot, VoterGeneration};
+use paxos_ssh_core::paxos::effects::{Note, Offence};
+use paxos_ssh_core::paxos::message::{Entry, Payload, Pledge, Statement};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use std::sync::Arc;
 
 #[test]

@@ -4,11 +4,11 @@
 //! below cluster version 5. Access to such a lease depends only on its keys.
 
 use super::{Node, admin, user};
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
-use paxos_ssh_protocol::store::request::{Request, Response};
-use paxos_ssh_protocol::store::txn::{Attach, Op, Txn};
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::range::{KeyRange, LeaseId};
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_core::store::txn::{Attach, Op, Txn};
 use paxos_ssh_server::node::state::caller::Caller;
 use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;

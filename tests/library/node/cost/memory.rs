@@ -6,11 +6,11 @@
 use super::{ME, Node, WAIT_TIMEOUT, admin, nested_txn, rewrite};
 use crate::driver_fixture::driver_parts;
 use crate::fakes::{FakePeers, FakeWorld};
-use paxos_ssh_protocol::store::cost::KEPT_BYTES_MAX;
-use paxos_ssh_protocol::store::outcome::{Budget, Refusal};
-use paxos_ssh_protocol::store::range::KeyRange;
-use paxos_ssh_protocol::store::request::Request;
-use paxos_ssh_protocol::store::txn::{Attach, Op, Txn};
+use paxos_ssh_core::store::cost::KEPT_BYTES_MAX;
+use paxos_ssh_core::store::outcome::{Budget, Refusal};
+use paxos_ssh_core::store::range::KeyRange;
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::txn::{Attach, Op, Txn};
 use paxos_ssh_server::node::driver::Driver;
 use paxos_ssh_server::node::state::events::RequestError;
 

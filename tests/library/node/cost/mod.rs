@@ -15,14 +15,14 @@ use crate::driver_fixture::{
     Pending, TestDriver, all_roles, driver_parts, genesis, is_raised, new_disk,
 };
 use crate::fakes::{FakePeers, FakeWorld};
-use paxos_ssh_protocol::paxos::ballot::{NodeId, VoterGeneration};
-use paxos_ssh_protocol::paxos::configuration::{Genesis, Roles};
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::{Outcome, Refusal};
-use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
-use paxos_ssh_protocol::store::request::{Request, Response};
-use paxos_ssh_protocol::store::txn::{Attach, Compare, Op, Relation, Target, Txn};
+use paxos_ssh_core::paxos::ballot::{NodeId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{Genesis, Roles};
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::{Outcome, Refusal};
+use paxos_ssh_core::store::range::{KeyRange, LeaseId};
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_core::store::txn::{Attach, Compare, Op, Relation, Target, Txn};
 use paxos_ssh_server::config::StoreLimit;
 use paxos_ssh_server::disk::Log;
 use paxos_ssh_server::disk::engine::MemoryEngine;

@@ -5,10 +5,10 @@
 
 use super::{Node, admin, compare_and_put, nested_txn, rewrite, user};
 use bytes::Bytes;
-use paxos_ssh_protocol::store::cost::{COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
-use paxos_ssh_protocol::store::range::{Detail, KeyRange, RangeRead, SortBy};
-use paxos_ssh_protocol::store::request::Request;
-use paxos_ssh_protocol::store::txn::{Attach, Compare, Op, Relation, Target};
+use paxos_ssh_core::store::cost::{COMPARED_ROWS_MAX, KEPT_BYTES_MAX};
+use paxos_ssh_core::store::range::{Detail, KeyRange, RangeRead, SortBy};
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::txn::{Attach, Compare, Op, Relation, Target};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Tests when large reads are cancelled, and how users share the background threads that run them.
 
 use super::{Node, nested_txn, user};
-use paxos_ssh_protocol::store::range::{KeyRange, RangeRead, SortBy};
-use paxos_ssh_protocol::store::request::{Request, Response};
-use paxos_ssh_protocol::store::txn::{Attach, Op, OpResult, Txn};
+use paxos_ssh_core::store::range::{KeyRange, RangeRead, SortBy};
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_core::store::txn::{Attach, Op, OpResult, Txn};
 use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 

@@ -6,13 +6,13 @@ use super::{
     Node, TXN_WIDTH, WAIT_TIMEOUT, admin, all_keys_exist, compare_and_put, nested_txn, user,
 };
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, LARGE_WORK};
-use paxos_ssh_protocol::store::outcome::{Budget, Refusal};
-use paxos_ssh_protocol::store::range::{KeyRange, LeaseId};
-use paxos_ssh_protocol::store::request::Request;
-use paxos_ssh_protocol::store::txn::{Attach, Compare, Op, Target, Txn};
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::store::cost::{COMPARED_BYTES_MAX, COMPARED_ROWS_MAX, LARGE_WORK};
+use paxos_ssh_core::store::outcome::{Budget, Refusal};
+use paxos_ssh_core::store::range::{KeyRange, LeaseId};
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::txn::{Attach, Compare, Op, Target, Txn};
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
 use paxos_ssh_server::node::state::backlog::TURN_WORK_MAX;
 use std::time::Duration;
 

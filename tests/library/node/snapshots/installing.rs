@@ -5,9 +5,9 @@
 //! only when the test delivers them.
 
 use super::{AFTER_SESSION_EXPIRY, ClusterLog, ME, MINUTE, Node, SECOND, put, start_node};
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::store::command::SessionId;
-use paxos_ssh_protocol::store::operation::Command;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::store::command::SessionId;
+use paxos_ssh_core::store::operation::Command;
 use paxos_ssh_server::disk::snapshots::Loaded;
 use paxos_ssh_server::node::state::world::TICK;
 

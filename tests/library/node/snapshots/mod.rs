@@ -16,29 +16,27 @@ use crate::driver_fixture::{
 };
 use crate::fakes::{FakePeers, FakeWorld};
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::apply;
-use paxos_ssh_protocol::internal::wire::encode_command;
-use paxos_ssh_protocol::paxos::ballot::{
+use paxos_ssh_core::codec::command::decode_command;
+use paxos_ssh_core::internal::apply;
+use paxos_ssh_core::paxos::ballot::{
     Ballot, ClusterTime, Incarnation, NodeId, ProposalNumber, Slot, VoterGeneration,
 };
-use paxos_ssh_protocol::paxos::configuration::{
-    ConfigurationNumber, Configurations, Genesis, Roles,
-};
-use paxos_ssh_protocol::paxos::message::{DiskHealth, Entry, Message, Payload, Statement};
-use paxos_ssh_protocol::paxos::snapshot::SnapshotPoint;
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::store::command::{Condition, SessionId};
-use paxos_ssh_protocol::store::operation::{Command, Operation};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
-use paxos_ssh_protocol::wire::log::command::decode_command;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_core::paxos::configuration::{ConfigurationNumber, Configurations, Genesis, Roles};
+use paxos_ssh_core::paxos::message::{DiskHealth, Entry, Message, Payload, Statement};
+use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::command::{Condition, SessionId};
+use paxos_ssh_core::store::operation::{Command, Operation};
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use paxos_ssh_server::disk::log::memory::MemoryDisk;
 use paxos_ssh_server::disk::snapshots::{
     Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::internal::node::encode_command;
 use paxos_ssh_server::node::driver::{Driver, Parts, RebuildError};
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::{TICK, World};

@@ -8,15 +8,15 @@ use super::{
     AFTER_SESSION_EXPIRY, ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS, start_node,
 };
 use bytes::Bytes;
-use paxos_ssh_protocol::internal::store::outcome_code;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::store::command::SessionId;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
-use paxos_ssh_protocol::wire::peer::store_call::StoreAnswer;
+use paxos_ssh_core::internal::outcome_code;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::store::command::SessionId;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_server::disk::ReadBack;
 use paxos_ssh_server::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
+use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::formats::peer::store_call::StoreAnswer;
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::TICK;
 

@@ -6,10 +6,10 @@
 
 use super::{ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS, put};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::message::Payload;
-use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::message::Payload;
 use paxos_ssh_server::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
+use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::TICK;
 

@@ -5,11 +5,11 @@
 
 use super::{ClusterLog, LEADER, ME, MINUTE, Node, PEER, SECOND};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::message::Statement;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::message::Statement;
 use paxos_ssh_server::disk::snapshots::{PieceWanted, SnapshotEvent, SnapshotPiece};
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::TICK;
 use std::time::Duration;

@@ -3,10 +3,10 @@
 
 use super::{ClusterLog, ME, Node, WITNESS};
 use bytes::Bytes;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::store_call::{Query, StoreAnswer, StoreCall};
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::store_call::{Query, StoreAnswer, StoreCall};
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::TICK;
 

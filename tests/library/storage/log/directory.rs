@@ -3,7 +3,7 @@
 
 use super::{one_record_of_each_kind, only_segment, open, open_error, replayed, try_open};
 use crate::storage::temp_dir;
-use paxos_ssh_protocol::paxos::ballot::*;
+use paxos_ssh_core::paxos::ballot::*;
 use paxos_ssh_server::disk::files::Kernel;
 use paxos_ssh_server::disk::log::is_in_use;
 use paxos_ssh_server::disk::{LogError, LogOwner};

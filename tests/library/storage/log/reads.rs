@@ -11,9 +11,9 @@ use super::{
 };
 use crate::storage::temp_dir;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::effects::LogRead;
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record, Recovered};
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::effects::LogRead;
+use paxos_ssh_core::paxos::record::{LogPosition, Record, Recovered};
 use paxos_ssh_server::disk::files::Handle;
 use paxos_ssh_server::disk::{Log, LogError};
 use std::fs::File;

@@ -11,8 +11,8 @@ use super::{
 };
 use crate::storage::temp_dir;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record};
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::record::{LogPosition, Record};
 use paxos_ssh_server::disk::LogError;
 use paxos_ssh_server::disk::files::{Handle, Kernel, Storage};
 use std::fs::File;

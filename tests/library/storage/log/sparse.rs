@@ -11,15 +11,15 @@
 
 use super::{BLOCK_ALIGNMENT, HEADER_BYTES, segment_versions, segments};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
-use paxos_ssh_protocol::paxos::record::{Record, Recovered};
-use paxos_ssh_protocol::telemetry::metrics::LogMetrics;
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::paxos::record::{Record, Recovered};
 use paxos_ssh_server::disk::files::Handle;
 use paxos_ssh_server::disk::log::writer::{Step, Writer};
 use paxos_ssh_server::disk::log::{DiskLog, LogSettings, open_stepped};
 use paxos_ssh_server::disk::{Log, LogError};
+use paxos_ssh_server::telemetry::metrics::LogMetrics;
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -2,13 +2,13 @@
 
 use super::{accepted, entry, open, replayed, try_open};
 use crate::storage::temp_dir;
-use paxos_ssh_protocol::paxos::ballot::*;
-use paxos_ssh_protocol::paxos::record::{LogPosition, Record};
-use paxos_ssh_protocol::telemetry::metrics::LogMetrics;
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_core::paxos::ballot::*;
+use paxos_ssh_core::paxos::record::{LogPosition, Record};
 use paxos_ssh_server::disk::files::Handle;
 use paxos_ssh_server::disk::log::{LogSettings, open_with};
 use paxos_ssh_server::disk::{Log, LogEvent};
+use paxos_ssh_server::telemetry::metrics::LogMetrics;
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};

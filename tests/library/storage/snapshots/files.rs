@@ -2,13 +2,13 @@
 
 use super::{CLUSTER, LARGE_VALUE, SnapshotNode, StoreFixture, head};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{ClusterId, NodeId, Slot};
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::telemetry::watchdog::Watchdog;
+use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId, Slot};
+use paxos_ssh_core::store::operation::Operation;
 use paxos_ssh_server::disk::files::{Handle, Kernel};
 use paxos_ssh_server::disk::snapshots::reader::{SnapshotError, check};
 use paxos_ssh_server::disk::snapshots::thread::open;
 use paxos_ssh_server::disk::snapshots::*;
+use paxos_ssh_server::telemetry::watchdog::Watchdog;
 use std::fs;
 use std::io;
 use std::sync::Arc;

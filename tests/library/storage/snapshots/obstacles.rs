@@ -2,7 +2,7 @@
 
 use super::{CLUSTER, SnapshotNode, StoreFixture};
 use crate::storage::refusing_disk::{Call, RefusingDisk, SHORTAGES};
-use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_server::disk::snapshots::thread::open_stepped;
 use paxos_ssh_server::disk::snapshots::{RebuildStep, SnapshotEvent, Snapshots};
 use rustix::io::Errno;

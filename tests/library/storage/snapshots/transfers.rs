@@ -2,7 +2,7 @@
 //! in chunks, which the API calls pieces.
 
 use super::{LARGE_VALUE, SnapshotNode, StoreFixture, head};
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_server::disk::snapshots::*;
 use std::fs;
 use std::time::Duration;

@@ -5,10 +5,10 @@
 //! reported. Times are in clock ticks of that process.
 
 use super::{Input, Step};
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::effects::Note;
-use paxos_ssh_protocol::paxos::message::Statement;
-use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::effects::Note;
+use paxos_ssh_core::paxos::message::Statement;
+use paxos_ssh_core::paxos::record::Record;
 use std::collections::BTreeMap;
 
 /// This many equal intervals between pre-votes in a row indicate missing jitter. Each interval is

@@ -5,7 +5,7 @@
 //! that would take too long to simulate. These checks catch the first violation instead. Where they
 //! cannot observe enough, they are more lenient than the rules.
 //!
-//! The rules are specific to this project, and are documented in `src/protocol/paxos` and
+//! The rules are specific to this project, and are documented in `src/core/paxos` and
 //! `src/server/node`.
 
 mod campaigns;
@@ -17,15 +17,15 @@ mod traffic;
 use super::{Checks, Machine, violated};
 use crate::world::node::SimDriver;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::effects::Note;
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::replica::{Replica, Status};
-use paxos_ssh_protocol::paxos::rollback::HighestPledge;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::effects::Note;
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::replica::{Replica, Status};
+use paxos_ssh_core::paxos::rollback::HighestPledge;
 use paxos_ssh_server::disk::snapshots::SnapshotEvent;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
 use paxos_ssh_server::node::state::events::Event;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -9,10 +9,10 @@ use super::{Input, Step};
 use crate::checks::digest;
 use crate::scenarios::members::addresses::is_correct_address;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{Ballot, NodeId, Slot};
-use paxos_ssh_protocol::paxos::configuration::Configuration;
-use paxos_ssh_protocol::paxos::message::{Entry, Payload, Statement, Value};
-use paxos_ssh_protocol::wire::log::marks::{split_mark, split_sent_after};
+use paxos_ssh_core::codec::marks::{split_mark, split_sent_after};
+use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
+use paxos_ssh_core::paxos::configuration::Configuration;
+use paxos_ssh_core::paxos::message::{Entry, Payload, Statement, Value};
 use std::collections::HashMap;
 
 /// The first byte of an encoded command that belongs to a session.

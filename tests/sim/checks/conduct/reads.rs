@@ -7,8 +7,8 @@
 
 use super::{Input, Step};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::message::Statement;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::message::Statement;
 use paxos_ssh_server::node::state::world::TICK;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

@@ -5,10 +5,10 @@
 //! corrupt store.
 
 use super::{Input, Step};
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
 use paxos_ssh_server::node::observe::report::Identity;
 use paxos_ssh_server::node::observe::status::Health;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,8 +7,8 @@
 use super::reads::READ_REQUEST_BIT;
 use super::{Input, Step};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::message::{DiskHealth, Statement, Value};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::message::{DiskHealth, Statement, Value};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The retransmission delay must be at least a heartbeat interval, and must double at least this

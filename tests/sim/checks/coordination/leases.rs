@@ -8,10 +8,10 @@
 use crate::checks::violated;
 use bytes::Bytes;
 use paxos_ssh_client::LeaseId;
-use paxos_ssh_protocol::paxos::ballot::{ClusterTime, Slot};
-use paxos_ssh_protocol::paxos::message::{Entry, Payload};
-use paxos_ssh_protocol::store::Store;
-use paxos_ssh_protocol::wire::log::marks::renewed_leases;
+use paxos_ssh_core::codec::marks::renewed_leases;
+use paxos_ssh_core::paxos::ballot::{ClusterTime, Slot};
+use paxos_ssh_core::paxos::message::{Entry, Payload};
+use paxos_ssh_core::store::Store;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,7 @@
 use super::model::Row;
 use super::{Change, ChangeLog};
 use crate::checks::violated;
-use paxos_ssh_protocol::store::events::{Events, Poll};
+use paxos_ssh_core::store::events::{Events, Poll};
 
 /// Checks one page of watch events. Pages in the simulator never grow large enough to split a
 /// revision. `change_log` is the reference list of all changes, and `poll` is the request for this

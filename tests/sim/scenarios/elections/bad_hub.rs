@@ -9,7 +9,7 @@ use crate::scenarios::FOREVER_MICROS;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// How long the baseline throughput is measured while all disks work.

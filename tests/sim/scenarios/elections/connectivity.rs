@@ -21,7 +21,7 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::network::partitions::Partition;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// Seeds for each case and size.

@@ -7,7 +7,7 @@ use crate::stats::distribution;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// The number of seeds for each latency.

@@ -10,7 +10,7 @@ use crate::scenarios::FOREVER_MICROS;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// A small proposal window, so that the lagging acceptor reaches its limit quickly.

@@ -6,7 +6,7 @@ use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NodeRoles, Params};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::report::Identity;
 use paxos_ssh_server::node::observe::status::{Health, PeerState};
 use std::time::Duration;

@@ -12,7 +12,7 @@ use crate::stats::{distribution, percentile};
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// The maximum one-way delays within a data centre (near) and between cities (far).

@@ -10,7 +10,7 @@ use crate::stats::distribution;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// How long the slow disk is used before the leader fails, so that its node can measure the sync

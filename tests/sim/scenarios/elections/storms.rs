@@ -11,18 +11,16 @@
 
 use crate::runner::Runner;
 use crate::trace::Trace;
-use paxos_ssh_protocol::paxos::ballot::{
-    ClusterId, Incarnation, NodeId, ProposerId, VoterGeneration,
-};
-use paxos_ssh_protocol::paxos::configuration::{
+use paxos_ssh_core::paxos::ballot::{ClusterId, Incarnation, NodeId, ProposerId, VoterGeneration};
+use paxos_ssh_core::paxos::configuration::{
     Configuration, ConfigurationNumber, Genesis, Member, Roles,
 };
-use paxos_ssh_protocol::paxos::effects::{Effects, Note, Token};
-use paxos_ssh_protocol::paxos::message::{Message, Statement};
-use paxos_ssh_protocol::paxos::quorum::QuorumSystem;
-use paxos_ssh_protocol::paxos::record::{Record, Recovered};
-use paxos_ssh_protocol::paxos::replica::{Replica, Start};
-use paxos_ssh_protocol::paxos::timing::Timing;
+use paxos_ssh_core::paxos::effects::{Effects, Note, Token};
+use paxos_ssh_core::paxos::message::{Message, Statement};
+use paxos_ssh_core::paxos::quorum::QuorumSystem;
+use paxos_ssh_core::paxos::record::{Record, Recovered};
+use paxos_ssh_core::paxos::replica::{Replica, Start};
+use paxos_ssh_core::paxos::timing::Timing;
 use std::collections::{BTreeMap, BTreeSet};
 use support::random::Random;
 

@@ -3,9 +3,9 @@
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
 use paxos_ssh_client::LeaseId;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::{Request, Response};
 use paxos_ssh_server::node::state::caller::Caller;
 use paxos_ssh_server::node::state::events::{CallResult, Event, Read};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! show for each.
 
 use crate::world::World;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 const LOW_BYTES_PER_SECOND: u64 = 100_000;

@@ -8,8 +8,8 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::requests::{Pending, TIMEOUT, put};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::outcome::Outcome;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

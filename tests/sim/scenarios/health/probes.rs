@@ -6,7 +6,7 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::{TIMEOUT, put};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
 use paxos_ssh_server::node::state::events::Event;
 use std::time::Duration;

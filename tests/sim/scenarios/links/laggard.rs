@@ -6,7 +6,7 @@ use crate::scenarios::FOREVER_MICROS;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 /// The bandwidth of each link: 40 Mbit/s.

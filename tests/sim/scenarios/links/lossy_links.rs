@@ -6,7 +6,7 @@ use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::time::Duration;
 
 const LOSS_PER_MILLE: u64 = 250;

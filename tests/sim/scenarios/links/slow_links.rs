@@ -6,8 +6,8 @@ use crate::stats::distribution;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{LARGE_VALUE_SEGMENT_BYTES, Params};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::command::VALUE_BYTES_MAX;
 use std::time::Duration;
 
 /// 30 Mbit/s.

@@ -10,7 +10,7 @@ use crate::scenarios::members::voters::{membership_params, node_name};
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::members::change::MemberChange;
+use paxos_ssh_core::paxos::members::change::MemberChange;
 use std::time::Duration;
 
 /// The number of changes per seed: enough to try wrong addresses for two of the three members.

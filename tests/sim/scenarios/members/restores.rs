@@ -9,9 +9,9 @@ use crate::world::node::BOOT_WAIT;
 use crate::world::params::Params;
 use crate::world::requests::put;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
 use paxos_ssh_server::node::state::events::Event;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::state::events::{Event, RequestError, Transfer};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

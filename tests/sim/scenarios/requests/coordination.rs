@@ -9,8 +9,8 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::{ActorLoad, NEWEST_VERSION, Params};
 use paxos_ssh_client::LeaseId;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::request::Request;
 use std::time::Duration;
 use support::random::Random;
 

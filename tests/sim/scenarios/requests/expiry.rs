@@ -9,7 +9,7 @@ use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::params::Params;
 use crate::world::{Action, World};
-use paxos_ssh_protocol::store::sessions::SESSION_TTL;
+use paxos_ssh_core::store::sessions::SESSION_TTL;
 use std::time::Duration;
 use support::random::Random;
 

@@ -8,8 +8,8 @@ use crate::world::faults::long_delays::{LongDelay, Place};
 use crate::world::node::SimNode;
 use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::put;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 

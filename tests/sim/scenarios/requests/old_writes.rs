@@ -11,7 +11,7 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
 use crate::world::requests::put;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 

@@ -11,9 +11,9 @@ use crate::world::World;
 use crate::world::params::{CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, Params};
 use crate::world::requests::{Pending, TIMEOUT, put};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::members::change::MemberChange;
-use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::members::change::MemberChange;
+use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 

@@ -7,8 +7,8 @@ use crate::world::World;
 use crate::world::faults::raise::CRASH_DURING_RAISE;
 use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::put;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use paxos_ssh_server::node::observe::status::Health;
 use std::time::Duration;
 

@@ -21,9 +21,9 @@ use crate::world::coordination::worst_client::{
 use crate::world::params::{ActorLoad, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, NodeRoles, Params};
 use crate::world::requests::Pending;
 use paxos_ssh_client::{Attach, KeyRange, LeaseId, Op};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::cost::LARGE_WORK;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::cost::LARGE_WORK;
+use paxos_ssh_core::store::request::{Request, Response};
 use paxos_ssh_server::node::state::events::CallResult;
 use std::time::Duration;
 use support::random::Random;

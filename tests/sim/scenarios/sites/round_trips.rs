@@ -8,7 +8,7 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
 use crate::world::requests::{TIMEOUT, put};
-use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_server::node::observe::status::Health;
 use std::time::Duration;
 use support::random::Random;

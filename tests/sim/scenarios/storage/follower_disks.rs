@@ -4,7 +4,7 @@ use crate::runner::Runner;
 use crate::world::World;
 use crate::world::params::Params;
 use crate::world::requests::put;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@ use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::state::events::{Event, Recall};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -10,10 +10,10 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::params::Params;
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 

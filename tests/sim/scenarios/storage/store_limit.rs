@@ -12,9 +12,9 @@ use crate::world::World;
 use crate::world::params::NodeRoles;
 use crate::world::params::Params;
 use crate::world::requests::{TIMEOUT, put};
-use paxos_ssh_protocol::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::sessions::REQUEST_ID_KEPT_MIN;
+use paxos_ssh_core::paxos::proposer::BATCHES_IN_FLIGHT_MAX;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::sessions::REQUEST_ID_KEPT_MIN;
 use paxos_ssh_server::node::state::events::RequestError;
 use std::time::Duration;
 

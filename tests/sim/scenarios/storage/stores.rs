@@ -13,8 +13,8 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY};
 use crate::world::params::{NodeRoles, Params};
-use paxos_ssh_protocol::paxos::ballot::{NodeId, Slot};
-use paxos_ssh_protocol::paxos::members::change::{MemberChange, RoleSet};
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
 use std::path::Path;
 use std::time::Duration;
 

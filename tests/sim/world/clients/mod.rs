@@ -19,11 +19,11 @@ use crate::world::node::ProcessId;
 use crate::world::requests::Pending;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use paxos_ssh_protocol::store::command::VALUE_BYTES_MAX;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::request::Request as StoreRequest;
-use paxos_ssh_protocol::wire::peer::store_call::Found;
+use paxos_ssh_core::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::Request as StoreRequest;
+use paxos_ssh_server::formats::peer::store_call::Found;
 use std::collections::BTreeMap;
 
 /// The range of intervals at which a client polls for its response.

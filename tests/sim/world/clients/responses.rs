@@ -12,11 +12,11 @@ use crate::world::World;
 use crate::world::node::SimNode;
 use crate::world::requests::Pending;
 use bytes::Bytes;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::store::request::Request as StoreRequest;
-use paxos_ssh_protocol::wire::peer::store_call::Found;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_core::store::request::Request as StoreRequest;
+use paxos_ssh_server::formats::peer::store_call::Found;
 use paxos_ssh_server::node::state::events::{Event, RequestError};
 use std::time::Duration;
 

@@ -7,9 +7,9 @@ use crate::checks::violated;
 use paxos_ssh_client::{
     Compare, Detail, KeyRange, LeaseId, Op, OpResult, RangeRead, Relation, Target, Txn,
 };
-use paxos_ssh_protocol::store::cost::COMPARED_ROWS_MAX;
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::store::cost::COMPARED_ROWS_MAX;
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::request::{Request, Response};
 use std::rc::Rc;
 
 /// The minimum number of keys for `exceed_budget`. With fewer keys, the transaction would need so

@@ -8,10 +8,10 @@ use super::{ActorContext, unexpected};
 use crate::checks::coordination::locks::Locks;
 use crate::checks::violated;
 use paxos_ssh_client::{Attach, LeaseId, Op, OpResult, Txn, TxnResult};
-use paxos_ssh_protocol::store::events::{Poll, Position};
-use paxos_ssh_protocol::store::locks::{Contender, Standing, trusted_millis};
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::store::events::{Poll, Position};
+use paxos_ssh_core::store::locks::{Contender, Standing, trusted_millis};
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::request::{Request, Response};
 use std::rc::Rc;
 
 const LOCK_NAME: &[u8] = b"x/m";

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use paxos_ssh_client::{
     Attach, Compare, Detail, KeyRange, Op, RangeRead, Relation, SortBy, Target, Txn,
 };
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::request::{Request, Response};
 use std::rc::Rc;
 use std::time::Duration;
 

@@ -10,11 +10,11 @@ use crate::checks::coordination::transactions::SHARED;
 use crate::checks::violated;
 use bytes::Bytes;
 use paxos_ssh_client::KeyRange;
-use paxos_ssh_protocol::store::events::Position;
-use paxos_ssh_protocol::store::history::lookback::{Changes, Lookback};
-use paxos_ssh_protocol::store::history::undo::{Goal, Undo};
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::store::events::Position;
+use paxos_ssh_core::store::history::lookback::{Changes, Lookback};
+use paxos_ssh_core::store::history::undo::{Goal, Undo};
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::request::{Request, Response};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

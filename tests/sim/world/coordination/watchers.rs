@@ -7,9 +7,9 @@ use super::transactions::{compact, current_revision, draw_range};
 use super::{ActorContext, unexpected};
 use crate::checks::coordination::{ROOT, watches};
 use paxos_ssh_client::KeyRange;
-use paxos_ssh_protocol::store::events::{Poll, Position};
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::store::events::{Poll, Position};
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::request::{Request, Response};
 use std::rc::Rc;
 
 /// How long a node may hold a poll while there are no events.

@@ -10,9 +10,9 @@ use crate::world::World;
 use paxos_ssh_client::{
     Attach, Compare, KeyRange, LeaseId, Op, RangeRead, Relation, SortBy, Target, Txn,
 };
-use paxos_ssh_protocol::store::cost::COMPARED_ROWS_MAX;
-use paxos_ssh_protocol::store::outcome::Refusal;
-use paxos_ssh_protocol::store::request::{Request, Response};
+use paxos_ssh_core::store::cost::COMPARED_ROWS_MAX;
+use paxos_ssh_core::store::outcome::Refusal;
+use paxos_ssh_core::store::request::{Request, Response};
 use paxos_ssh_server::node::state::caller::Caller;
 use std::rc::Rc;
 use std::time::Duration;

@@ -17,7 +17,7 @@
 
 use crate::checks::Machine;
 use crate::world::params::Params;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::collections::BTreeSet;
 
 /// The initial roles of the machines, and the data losses injected so far.

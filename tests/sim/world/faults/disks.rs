@@ -7,8 +7,8 @@ use crate::world::faults::FaultKind;
 use crate::world::node::snapshots::snapshot_slot;
 use crate::world::node::{LOG_DIRECTORY, SNAPSHOT_DIRECTORY, StartError};
 use crate::world::{Action, World};
-use paxos_ssh_protocol::paxos::ballot::{Slot, VoterGeneration};
-use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_core::paxos::ballot::{Slot, VoterGeneration};
+use paxos_ssh_core::paxos::record::Record;
 use paxos_ssh_server::disk::LogError;
 use std::path::Path;
 

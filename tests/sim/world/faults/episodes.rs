@@ -5,8 +5,8 @@
 use crate::checks::Machine;
 use crate::world::requests::{Pending, put};
 use crate::world::{Action, World};
-use paxos_ssh_protocol::store::outcome::Outcome;
-use paxos_ssh_protocol::wire::peer::member_call::MemberMessage;
+use paxos_ssh_core::store::outcome::Outcome;
+use paxos_ssh_server::formats::peer::member_call::MemberMessage;
 use paxos_ssh_server::node::state::events::{Event, TakeSnapshot};
 use std::time::Duration;
 

@@ -16,9 +16,9 @@ use crate::checks::Machine;
 use crate::world::network::Link;
 use crate::world::network::partitions::Partition;
 use crate::world::{Action, World};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
-use paxos_ssh_protocol::wire::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
 use paxos_ssh_server::node::state::events::{Event, Transfer};
 
 /// A kind of fault. Message loss, delay, duplication, reordering and clock drift are not listed,

@@ -5,11 +5,11 @@ use crate::checks::Machine;
 use crate::world::node::SimNode;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::message::Payload;
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::store::operation::Operation;
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
-use paxos_ssh_protocol::wire::log::command::decode_command;
+use paxos_ssh_core::codec::command::decode_command;
+use paxos_ssh_core::paxos::message::Payload;
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 
 /// The name under which these crashes are counted.
 pub const CRASH_DURING_RAISE: &str = "crash during raise";

@@ -10,9 +10,9 @@ use crate::checks::Machine;
 use crate::world::disk::SimDisk;
 use crate::world::{Action, World};
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::configuration::{Configuration, ConfigurationNumber};
-use paxos_ssh_protocol::paxos::record::Record;
-use paxos_ssh_protocol::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_core::paxos::configuration::{Configuration, ConfigurationNumber};
+use paxos_ssh_core::paxos::record::Record;
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
 
 /// The range of ages of a backup when it is restored.
 const BACKUP_AGE_MICROS: (u64, u64) = (100_000, 1_500_000);

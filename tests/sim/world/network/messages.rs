@@ -4,10 +4,10 @@
 use crate::checks::{Machine, violated};
 use crate::world::network::{Delivery, Link, LinkConditions, Outgoing};
 use crate::world::{Action, CLONE_OFFSET, World};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::wire::peer::envelope::{PeerMessage, decode_peer, encode_peer};
-use paxos_ssh_protocol::wire::peer::store_call::StoreCall;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_server::formats::peer::envelope::{PeerMessage, decode_peer, encode_peer};
+use paxos_ssh_server::formats::peer::store_call::StoreCall;
+use paxos_ssh_server::network::Lane;
 use paxos_ssh_server::node::runtime::departures::lane;
 use paxos_ssh_server::node::state::events::Event;
 

@@ -13,13 +13,13 @@
 mod messages;
 pub mod partitions;
 
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::lanes::BulkLane;
-use paxos_ssh_protocol::paxos::message::Message;
-use paxos_ssh_protocol::paxos::message::Statement::Fetched;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::transport::settings::{Settings, WINDOW_BYTES};
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::BulkLane;
+use paxos_ssh_core::paxos::message::Message;
+use paxos_ssh_core::paxos::message::Statement::Fetched;
+use paxos_ssh_interface::transport::settings::{Settings, WINDOW_BYTES};
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::network::Lane;
 use std::collections::{BTreeMap, BTreeSet};
 use support::random::Random;
 

@@ -14,7 +14,7 @@
 //!   The two ends cannot reach each other, and must not depose each other forever.
 
 use crate::world::network::Link;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::collections::BTreeSet;
 
 /// The layout of a network partition.

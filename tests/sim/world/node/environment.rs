@@ -3,12 +3,12 @@
 //! the time and the state of the links.
 
 use crate::scenarios::members::addresses::is_correct_address;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::lanes::BulkLane;
-use paxos_ssh_protocol::transport::peers::PeerAddress;
-use paxos_ssh_protocol::transport::peers::routes::Reach;
-use paxos_ssh_protocol::wire::frame::PROTOCOL_VERSIONS;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::BulkLane;
+use paxos_ssh_interface::wire::frame::PROTOCOL_VERSIONS;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::network::peers::PeerAddress;
+use paxos_ssh_server::network::peers::routes::Reach;
 use paxos_ssh_server::node::state::peers::Peers;
 use paxos_ssh_server::node::state::world::{SlotTask, World as Runtime};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use crate::checks::conduct::Input;
 use crate::checks::{Machine, violated};
 use crate::world::node::StartError;
 use crate::world::{Action, World};
-use paxos_ssh_protocol::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
 use paxos_ssh_server::config::StoreLimit;
 use paxos_ssh_server::node::state::events::Event;
 

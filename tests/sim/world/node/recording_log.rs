@@ -2,10 +2,10 @@
 //! detects blocking disk reads by the node's event loop (the driver).
 
 use bytes::Bytes;
-use paxos_ssh_protocol::paxos::ballot::Slot;
-use paxos_ssh_protocol::paxos::effects::LogRead;
-use paxos_ssh_protocol::paxos::message::Entry;
-use paxos_ssh_protocol::paxos::record::Record;
+use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::effects::LogRead;
+use paxos_ssh_core::paxos::message::Entry;
+use paxos_ssh_core::paxos::record::Record;
 use paxos_ssh_server::disk::{Log, LogDamage, LogError};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

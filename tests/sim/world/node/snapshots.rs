@@ -5,7 +5,7 @@ use crate::checks::Machine;
 use crate::scenarios::storage::damaged_memory::{CORRUPTED_VALUE, is_damaged};
 use crate::world::node::{ProcessId, SNAPSHOT_DIRECTORY};
 use crate::world::{Action, World};
-use paxos_ssh_protocol::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_server::disk::snapshots::SnapshotEvent;
 use paxos_ssh_server::disk::snapshots::reader::lacks_rows;
 use paxos_ssh_server::disk::snapshots::worker::SnapshotWorker;

@@ -11,8 +11,8 @@ use crate::world::faults::episodes::Episode;
 use crate::world::faults::long_delays::LongDelay;
 use crate::world::final_tests::FinalTest;
 use crate::world::params::{MemberChanges, NodeRoles, Params};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::versions::LATE_WRITES_VERSION;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::versions::LATE_WRITES_VERSION;
 use support::random::Random;
 
 /// From cluster version 4: the probabilities of a client that replays watches, of a full outage,

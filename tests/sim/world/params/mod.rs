@@ -9,7 +9,7 @@ mod random;
 use crate::world::faults::FaultKind;
 use crate::world::faults::episodes::Episode;
 use crate::world::final_tests::FinalTest;
-use paxos_ssh_protocol::wire::build::CLUSTER_VERSIONS;
+use paxos_ssh_interface::wire::build::CLUSTER_VERSIONS;
 use paxos_ssh_server::node::snapshots::schedule::SNAPSHOT_AFTER;
 use std::collections::BTreeMap;
 

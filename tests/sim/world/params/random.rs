@@ -10,7 +10,7 @@ use crate::world::params::{
     ActorLoad, CpuSpeed, LARGE_VALUE_SEGMENT_BYTES, MemberChanges, NEWEST_VERSION, NodeRoles,
     Params,
 };
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use support::random::Random;
 
 /// The probability of a small store size limit, which the load often reaches.

@@ -1,5 +1,5 @@
 //! The states of one connection: keepalives, disconnects and redials. It mirrors `link.rs` and
-//! `dial.rs` in `src/protocol/transport/peers`.
+//! `dial.rs` in `src/server/network/peers`.
 //!
 //! Each node dials one connection to each peer for each kind of traffic, which is called a *lane*.
 //! All times are in microseconds of simulation time.
@@ -8,8 +8,8 @@ use super::lane::{Packet, Receiver, Sender};
 use super::paths::Paths;
 use super::socket::Socket;
 use crate::world::network::Link;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::transport::settings::Settings;
+use paxos_ssh_interface::transport::settings::Settings;
+use paxos_ssh_server::network::Lane;
 
 /// The approximate bytes of the request and the response in each round trip of a dial. The key
 /// exchange needs large packets, so a path that loses them also prevents a redial.

@@ -6,16 +6,16 @@
 //! node learns whether its messages are getting through. The results are published to the driver in
 //! a `BulkLane`, which is a set of counters for one peer.
 //!
-//! [`Sender`] mirrors `outbox.rs`, `writer.rs` and `receipts.rs` in `src/protocol/transport/peers`,
+//! [`Sender`] mirrors `outbox.rs`, `writer.rs` and `receipts.rs` in `src/server/network/peers`,
 //! which explain the constants. [`Receiver`] mirrors the counters in
 //! `src/server/node/runtime/links.rs`. Keep the model consistent with those files.
 
 use super::socket::Socket;
-use paxos_ssh_protocol::paxos::lanes::BulkLane;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::transport::settings::{PACKET_BYTES, Settings, WINDOW_BYTES};
-use paxos_ssh_protocol::wire::frame::HEADER_BYTES;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::lanes::BulkLane;
+use paxos_ssh_interface::transport::settings::{PACKET_BYTES, Settings, WINDOW_BYTES};
+use paxos_ssh_interface::wire::frame::HEADER_BYTES;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::network::Lane;
 use std::collections::VecDeque;
 
 /// A receipt is requested after this many bytes.

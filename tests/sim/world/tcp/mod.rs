@@ -16,10 +16,10 @@ use super::network::Link;
 use super::{Action, World};
 use connection::{Change, Connection, Process, Stream};
 use paths::{Paths, SEGMENT_BYTES};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::paxos::lanes::BulkLane;
-use paxos_ssh_protocol::transport::Lane;
-use paxos_ssh_protocol::wire::peer::envelope::PeerMessage;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::lanes::BulkLane;
+use paxos_ssh_server::formats::peer::envelope::PeerMessage;
+use paxos_ssh_server::network::Lane;
 use paxos_ssh_server::node::runtime::departures::lane;
 use paxos_ssh_server::node::state::events::Event;
 use socket::Burst;
@@ -265,7 +265,7 @@ pub mod tests {
     use super::lane::Packet;
     use super::paths::{Path, Paths};
     use super::socket::Socket;
-    use paxos_ssh_protocol::paxos::ballot::NodeId;
+    use paxos_ssh_core::paxos::ballot::NodeId;
 
     pub fn a_lost_packet_blocks_later_packets_until_the_path_recovers() {
         let link = (NodeId(1), NodeId(2));

@@ -2,7 +2,7 @@
 //! are in microseconds.
 
 use crate::world::network::Link;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::collections::BTreeMap;
 use support::random::Random;
 

@@ -4,11 +4,11 @@
 use super::{SECOND, put, tenant_pairs};
 use crate::node::cost::{Node, admin};
 use bytes::Bytes;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::locks::Contender;
-use paxos_ssh_protocol::store::range::LeaseId;
-use paxos_ssh_protocol::store::request::Request;
-use paxos_ssh_protocol::store::txn::{Attach, Op, Txn};
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::locks::Contender;
+use paxos_ssh_core::store::range::LeaseId;
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::txn::{Attach, Op, Txn};
 use paxos_ssh_server::node::state::caller::Caller;
 
 /// The memory limit of the store.

@@ -11,11 +11,11 @@ mod request_ids;
 
 use super::{Node, PendingRequest};
 use bytes::Bytes;
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::locks::Contender;
-use paxos_ssh_protocol::store::range::LeaseId;
-use paxos_ssh_protocol::store::request::{Request, Response};
-use paxos_ssh_protocol::store::txn::Attach;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::locks::Contender;
+use paxos_ssh_core::store::range::LeaseId;
+use paxos_ssh_core::store::request::{Request, Response};
+use paxos_ssh_core::store::txn::Attach;
 use paxos_ssh_server::config::{Environment, Loaded};
 use paxos_ssh_server::node::state::caller::Caller;
 use paxos_ssh_server::node::state::events::{CallResult, Event, RequestError};

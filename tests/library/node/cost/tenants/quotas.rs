@@ -4,7 +4,7 @@
 
 use super::{SECOND, delete, put};
 use crate::node::cost::{Node, admin, all_keys_exist, compare_and_put};
-use paxos_ssh_protocol::store::txn::Attach;
+use paxos_ssh_core::store::txn::Attach;
 use paxos_ssh_server::node::state::events::RequestError;
 
 #[test]

@@ -3,10 +3,10 @@
 
 use super::{SECOND, certificate_tenants, delete, put, sidecar_tenants, tenant_pairs};
 use crate::node::cost::{Node, all_keys_exist, compare_and_put};
-use paxos_ssh_protocol::store::command::Condition;
-use paxos_ssh_protocol::store::range::LeaseId;
-use paxos_ssh_protocol::store::request::Request;
-use paxos_ssh_protocol::store::txn::Attach;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::range::LeaseId;
+use paxos_ssh_core::store::request::Request;
+use paxos_ssh_core::store::txn::Attach;
 use paxos_ssh_server::node::state::events::RequestError;
 
 #[test]

@@ -6,7 +6,7 @@
 
 use super::{certificate_tenants, sidecar_tenants, tenant_pairs};
 use crate::node::cost::Node;
-use paxos_ssh_protocol::store::request::Request;
+use paxos_ssh_core::store::request::Request;
 use paxos_ssh_server::node::state::caller::Caller;
 
 /// Returns the request ID of a write in a client's own session, acknowledging no earlier outcomes.

@@ -13,7 +13,7 @@ use super::history::{History, Operation, Outcome, Request, SLOW, Sample};
 use super::oracle::{Oracle, Service, resumes_within};
 use super::plan::{END, Fault, Plan, STEP, seconds};
 use crate::scenarios::health::clients::TTL;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::ops::Range;
 
 /// A node that serves no read for this long has an outage, and must report it.

@@ -7,7 +7,7 @@ use super::checker::{HEALTHY_WITHIN, Violation, check};
 use super::history::{Claim, History, Operation, Outcome, Report, Request, Sample, Source};
 use super::plan::{END, Kind, STEP, Target};
 use super::plan_tests::{FAULT_BEGINS, N1, N2, N3, THROTTLED, fixed_plan};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
 
 const READY: bool = true;

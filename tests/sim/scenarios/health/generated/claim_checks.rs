@@ -6,7 +6,7 @@
 use super::checker::{CLEARLY_FAST, OUTAGE, RECOVERY_LEAD, REPORTED_WITHIN, UNREADY_WITHIN};
 use super::checker::{Checker, Finding};
 use super::history::{Claim, Operation, Sample, Source};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 
 /// A node's status and a claim about the same moment may be recorded this far apart.
 const SAMPLING_SKEW: u64 = 2_000;

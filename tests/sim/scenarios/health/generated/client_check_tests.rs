@@ -10,7 +10,7 @@ use super::checker_tests::{healthy_history, set_outcomes};
 use super::history::{ClientHistory, History, Operation, Outcome, Request, Route};
 use super::plan::{CLIENT_HOST, Direction, Fault, Kind, Plan, Target};
 use super::plan_tests::{FAULT_BEGINS, N1, N2, fixed_plan};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
 
 /// Returns a history in which the nodes serve at once, and one client sees each write at once.

@@ -10,7 +10,7 @@ use super::history::{ClientHistory, Operation, Outcome, Request, Route};
 use super::oracle::RECONNECTED_WITHIN;
 use super::plan::{CLIENT_HOST, END, seconds};
 use crate::scenarios::health::clients::TTL;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
 use std::ops::RangeInclusive;
 

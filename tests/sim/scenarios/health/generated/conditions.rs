@@ -4,7 +4,7 @@
 use super::plan::{Fault, Kind, Plan};
 use crate::world::network::Link;
 use crate::world::tcp::paths::Path;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use serde::Serialize;
 
 /// The state of one node's disk and process.

@@ -6,9 +6,9 @@ use super::oracle::requires_service;
 use super::plan::{CLIENT_HOST, END, LEADER, ROUND_TRIP_MAX, STEP};
 use super::plan::{ClientHost, Direction, Fault, Kind, Load, Plan, Site, Target, Topology};
 use crate::world::params::NEWEST_VERSION;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::command::VALUE_BYTES_MAX;
-use paxos_ssh_protocol::store::versions::SERVING_VERSION;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use support::random::Random;
 
 /// The limit on the bytes that the writers send in one run.

@@ -2,7 +2,7 @@
 //! Times are in milliseconds. `scripts/nemesis --generated` writes these types as JSON.
 
 use super::plan::{END, Plan, STEP, seconds};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_server::node::observe::status::Health;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeMap;

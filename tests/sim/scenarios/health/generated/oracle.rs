@@ -8,8 +8,8 @@ use super::plan::{END, Fault, Kind, LEADER, Plan, ROUND_TRIP_MAX, STEP};
 use crate::world::network::Link;
 use crate::world::tcp::links;
 use crate::world::tcp::paths::SEGMENT_BYTES;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::transport::settings::WINDOW_BYTES;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::transport::settings::WINDOW_BYTES;
 
 /// After a fault ends, TCP's backoff or a redial may keep a connection unusable for this long.
 pub const RECONNECTED_WITHIN: u64 = 8_000;

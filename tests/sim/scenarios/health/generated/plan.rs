@@ -4,7 +4,7 @@
 use crate::world::network::Link;
 use crate::world::params::NodeRoles;
 use crate::world::tcp::paths::{Bottleneck, Path};
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 use std::fmt;
 
 /// Faults are switched, requests are sent and nodes are observed at this interval.

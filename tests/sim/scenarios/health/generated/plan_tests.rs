@@ -8,8 +8,8 @@ use super::plan::{ClientHost, END, Fault, Kind, Load, Plan, Site, Target, Topolo
 use super::run::run;
 use crate::world::params::NEWEST_VERSION;
 use crate::world::tcp::links;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
-use paxos_ssh_protocol::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::store::command::VALUE_BYTES_MAX;
 use std::collections::{BTreeSet, HashSet};
 use std::mem::discriminant;
 

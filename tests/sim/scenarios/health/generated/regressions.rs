@@ -10,7 +10,7 @@ use super::plan::Target::{All, Node, Pair};
 use super::plan::{END, Fault, LEADER, Load, Plan, Topology};
 use super::plan_tests::{N2, N3};
 use super::written_plan::WrittenPlan;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 
 const N4: NodeId = NodeId(4);
 const N5: NodeId = NodeId(5);

@@ -5,7 +5,7 @@ use super::history::History;
 use super::plan::{ClientHost, Direction, Fault, Kind, LEADER, Load, Plan, Site, Target, Topology};
 use super::{describe, print_timeline, run_plan};
 use crate::world::params::NEWEST_VERSION;
-use paxos_ssh_protocol::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::NodeId;
 
 /// The number of seeds with which a plan may try to bring about its situation.
 const SEEDS_MAX: u64 = 20;

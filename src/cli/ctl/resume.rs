@@ -1,0 +1,82 @@
+//! `paxos-ctl resume`: finds the remaining work of an interrupted or failed operation, and runs the
+//! command that completes it.
+
+use super::backup::restore;
+use super::deploy::{Invocation, deploy, raise, rollback, upgrade};
+use super::lifecycle::restart;
+use super::recover;
+use super::reply::Reply;
+use super::scale::scale_to;
+use crate::{exit, keys, output};
+use paxos_ssh_controller::apply::deploy::operation::Operation;
+use paxos_ssh_controller::apply::deploy::resume::{
+    Remaining, describe, other_unfinished, remaining, run_to_resume,
+};
+use paxos_ssh_controller::apply::nodes::wait_until_serving;
+use paxos_ssh_controller::facts::cluster::Cluster;
+use paxos_ssh_interface::command::words::request::Format;
+use paxos_ssh_interface::wire::error::Failure;
+use serde_json::json;
+
+/// Resumes a *run*, which is an earlier invocation of `paxos-ctl`. `runs` holds the run ID from the
+/// command line. If `runs` is empty, the newest unfinished run is resumed. Afterwards, prints a
+/// warning if other runs are still unfinished.
+pub(super) fn resume(
+    cluster: &mut Cluster,
+    given: Invocation<'_>,
+    runs: &[String],
+) -> Result<Reply, Failure> {
+    let run = run_to_resume(cluster, runs)?;
+    let remaining = remaining(cluster, &run)?;
+    if given.format == Format::Table {
+        output::stderr(format!("resuming {}\n", describe(&run)).as_bytes());
+    }
+    let reply = complete(cluster, given, remaining)?;
+    output::warn(&other_unfinished(cluster, &run));
+    Ok(reply)
+}
+
+fn complete(
+    cluster: &mut Cluster,
+    given: Invocation<'_>,
+    remaining: Remaining,
+) -> Result<Reply, Failure> {
+    let operation = match remaining {
+        Remaining::Nodes(operation) => operation,
+        Remaining::Keys(operation) => {
+            return keys::rotate::resume(cluster, &given.desired.people, operation, given.format);
+        }
+    };
+    match operation {
+        Operation::Deploy(options) => {
+            let reply = deploy(cluster, given, options)?;
+            wait_until_serving(cluster)?;
+            Ok(reply)
+        }
+        Operation::Upgrade { binary, .. } => {
+            let reply = upgrade(cluster, given, &binary)?;
+            wait_until_serving(cluster)?;
+            Ok(reply)
+        }
+        Operation::Rollback { .. } => {
+            let reply = rollback(cluster, given)?;
+            wait_until_serving(cluster)?;
+            Ok(reply)
+        }
+        Operation::Raise(version) => raise(cluster, given, version),
+        Operation::Scale(voters) => scale_to(cluster, given, voters),
+        // Every node has been restarted already. Do not call `restart`, which treats an empty list
+        // as "all nodes".
+        Operation::Restart(nodes) if nodes.is_empty() => {
+            let text = "all nodes were already restarted\n".to_owned();
+            Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })
+        }
+        Operation::Restart(nodes) => restart(cluster, &nodes, given.format),
+        Operation::Restore { file, revision } => {
+            restore(cluster, &file, Invocation { revision, ..given }, false)
+        }
+        Operation::Recover { from, lost, revision } => {
+            recover::execute(cluster, &from, &lost, revision, given.format)
+        }
+    }
+}

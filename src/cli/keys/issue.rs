@@ -1,0 +1,311 @@
+//! `paxos-ctl keys issue`: signs a certificate for a person or an application.
+
+use super::{delivered_reply, given_key, time};
+use crate::ctl::audit::journaled;
+use crate::ctl::deploy::{Invocation, confirm};
+use crate::ctl::positional::InventoryArg;
+use crate::ctl::progress::reporter;
+use crate::ctl::reply::Reply;
+use crate::exit;
+use crate::output::{self, warn};
+use clap::Args;
+use paxos_ssh_controller::apply::credentials_folder::CredentialsFolder;
+use paxos_ssh_controller::apply::nodes::exclusive::ClusterLock;
+use paxos_ssh_controller::apply::rotation::commands::KeyManager;
+use paxos_ssh_controller::apply::rotation::delivery::Delivered;
+use paxos_ssh_controller::apply::rotation::operation::KeyOperation;
+use paxos_ssh_controller::facts::cluster::Cluster;
+use paxos_ssh_controller::keys::files::parse_public;
+use paxos_ssh_controller::keys::issued::{RevocationCause, new_request};
+use paxos_ssh_controller::keys::narrowing::REASON;
+use paxos_ssh_controller::keys::people::{IssuedPerson, new_key_note};
+use paxos_ssh_controller::keys::{ClusterKeys, Issuer};
+use paxos_ssh_interface::command::show::escape::harmless;
+use paxos_ssh_interface::command::words::request::Format;
+use paxos_ssh_interface::files::quantity;
+use paxos_ssh_interface::transport::pki::bundle::fingerprint;
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
+use paxos_ssh_interface::transport::pki::rights::Rights;
+use paxos_ssh_interface::wire::error::Failure;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// How long a certificate is valid by default: a working day.
+const VALID_DEFAULT: &str = "12h";
+
+const NO_HOST_REACHED: &str = "no host could be reached to check that this copy of the keys \
+    directory is up to date; if it is not, the nodes may refuse the new certificate, or accept an \
+    earlier one with more permissions";
+
+#[derive(Args)]
+pub(crate) struct Issue {
+    /// The name of the person or application
+    pub(super) name: String,
+    #[command(flatten)]
+    pub(super) words: InventoryArg,
+    /// Permissions, separated by commas: admin, write, read, write:app1/, backup, compact
+    #[arg(long, value_name = "RIGHTS")]
+    role: String,
+    /// How long the certificate is valid, such as 8h or 30d
+    #[arg(long, value_name = "TIME", default_value = VALID_DEFAULT)]
+    valid: String,
+    /// Certifies this public key instead of creating a key pair
+    #[arg(long, value_name = "FILE")]
+    public_key: Option<PathBuf>,
+    /// Allows logins only from these addresses, like OpenSSH's source-address
+    #[arg(long, value_name = "CIDR")]
+    source_address: Option<String>,
+    /// Allows only this command, like OpenSSH's force-command
+    #[arg(long, value_name = "COMMAND")]
+    force_command: Option<String>,
+    /// Also writes the key, the certificate, known_hosts and an ssh_config into this folder
+    #[arg(long, value_name = "DIR")]
+    write_to: Option<PathBuf>,
+    /// With --write-to, the path that the folder will have on another machine
+    #[arg(long, value_name = "FOLDER", requires = "write_to")]
+    files_in: Option<String>,
+}
+
+impl Issue {
+    fn grant(&self) -> Result<PersonGrant, Failure> {
+        let rights = self.role.parse::<Rights>().map_err(|error| {
+            Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
+        })?;
+        warn(&rights.warnings());
+        Ok(PersonGrant {
+            name: self.name.clone(),
+            rights,
+            source_addresses: self.source_address.clone(),
+            force_command: self.force_command.clone(),
+        })
+    }
+
+    fn lifetime(&self) -> Result<Duration, Failure> {
+        quantity::duration(&self.valid).ok_or_else(|| {
+            let message = format!("invalid duration {:?}", self.valid);
+            let example = "for example, use --valid 8h or --valid 30d";
+            Failure::usage(message, quantity::ambiguity(&self.valid).unwrap_or(example))
+        })
+    }
+
+    fn given_key(&self) -> Result<Option<PublicKey>, Failure> {
+        let Some(path) = &self.public_key else { return Ok(None) };
+        Ok(Some(parse_public(path, &given_key::read(path)?)?))
+    }
+
+    /// Returns the folder of `--write-to`, once it is known that it can take the credentials.
+    /// `subject` is the key to certify, unless that is the one in the keys directory.
+    fn folder(
+        &self,
+        cluster: &Cluster,
+        keys: &ClusterKeys,
+        subject: Option<&PublicKey>,
+    ) -> Result<Option<CredentialsFolder>, Failure> {
+        let Some(path) = &self.write_to else { return Ok(None) };
+        let folder = CredentialsFolder::new(&self.name, path)?;
+        folder.check(keys, subject.or(keys.generated_key(&self.name).as_ref()))?;
+        folder.ssh_config(cluster, keys, self.files_in.as_deref())?;
+        Ok(Some(folder))
+    }
+}
+
+pub(super) fn issue(
+    cluster: &Cluster,
+    wanted: &Issue,
+    given: Invocation<'_>,
+) -> Result<Reply, Failure> {
+    let name = &wanted.name;
+    let grant = wanted.grant()?;
+    let lifetime = wanted.lifetime()?;
+    let given_key = wanted.given_key()?;
+    let manager = KeyManager::of(cluster);
+    let (mut issuer, report) = manager.issuer()?;
+    let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
+    let wider = issuer.keys().narrowed_by(&grant, &records.certificates, SystemTime::now())?;
+    let subject =
+        subject_of(issuer.keys(), name, given_key, wider.as_ref(), &records.certificates)?;
+    let folder = wanted.folder(cluster, issuer.keys(), subject.as_ref())?;
+    let request = new_request();
+    let undelivered = issuer.keys().undelivered_narrowing(name, &records.bundles)?;
+    let mut exclusive = None;
+    if let Some(wider) = &wider {
+        confirm_narrowing(&issuer, name, wider, subject.as_ref(), given.yes)?;
+        exclusive = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
+        issuer.merge()?;
+    } else if let Some(revocation) = undelivered {
+        // This command repeats one that has failed, or was interrupted.
+        exclusive = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
+        issuer.resume_narrowing(revocation, &request)?;
+    }
+    // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
+    // expressed in ssh_config syntax, and no certificate should be issued in that case.
+    let private = wanted.public_key.as_deref().and_then(private_half);
+    let (ssh_config, edited) =
+        issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
+    let mut warnings = Vec::from_iter(edited);
+    if subject.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys) {
+        warnings.push(new_key_note(name));
+    }
+    let line = subject.as_ref().map(certify::public_line);
+    let issued = match wider {
+        Some(_) => issuer.issue_narrower(&grant, lifetime, line.as_deref(), Some(&request))?,
+        None => issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?,
+    };
+    // The holder gets the new certificate before the old one stops working. A failure to write it
+    // must not hold up the revocation.
+    let files_in = wanted.files_in.as_deref();
+    let written = folder.iter().try_for_each(|it| it.write(cluster, issuer.keys(), files_in));
+    let delivered = exclusive
+        .map(|_lock| deliver_revocation(cluster, &mut issuer, name, &request, given.format));
+    warnings.extend(manager.record_on_hosts(issuer.keys(), name, &records));
+    if !report.reached_any_host {
+        warnings.push(NO_HOST_REACHED.to_owned());
+    }
+    if issuer.keys().needs_merge {
+        warnings.push(ctl_hint!(
+            "this keys directory and the hosts have different revocations or CAs; merge them: {}",
+            "keys resume"
+        ));
+    }
+    warn(&warnings);
+    let delivered =
+        delivered.transpose().and_then(|it| written.map(|()| it)).map_err(|failure| {
+            let message = format!("issued {}, but {}", issued.key_id, failure.message);
+            failure.with_message(message)
+        })?;
+    let output = Output { issued, ssh_config, private, folder, delivered, warnings };
+    Ok(output.reply(cluster, wanted))
+}
+
+/// Returns the key to certify, unless that is the one in the keys directory.
+fn subject_of(
+    keys: &ClusterKeys,
+    name: &str,
+    given_key: Option<PublicKey>,
+    wider: Option<&Certificate>,
+    on_hosts: &[Certificate],
+) -> Result<Option<PublicKey>, Failure> {
+    match (given_key, wider) {
+        (None, Some(wider)) => keys.key_to_keep(name, wider, on_hosts, SystemTime::now()),
+        (given_key, _) => Ok(given_key),
+    }
+}
+
+/// Checks that the certificate `wider` and the other earlier ones can be revoked, and asks.
+fn confirm_narrowing(
+    issuer: &Issuer,
+    name: &str,
+    wider: &Certificate,
+    subject: Option<&PublicKey>,
+    is_confirmed: bool,
+) -> Result<(), Failure> {
+    issuer.prepare_to_narrow(name)?;
+    if !is_confirmed {
+        let before = issuer.keys().grant_of(wider).map(|it| it.rights).unwrap_or_default();
+        let key = subject.map_or_else(|| "in this keys directory".to_owned(), fingerprint);
+        let question = format!(
+            "the new certificate allows less than {} (permissions: {before}), so every earlier \
+             certificate of {name} will be revoked\nthe new certificate is for the key {key}\n",
+            wider.key_id()
+        );
+        output::stderr(harmless(&question).as_bytes());
+        confirm()?;
+    }
+    Ok(())
+}
+
+/// Delivers the revocation that was signed for `request`. The journal records this as a run of
+/// `keys revoke`. Resuming that run finds the signed revocation, and only delivers it.
+fn deliver_revocation(
+    cluster: &Cluster,
+    issuer: &mut Issuer,
+    name: &str,
+    request: &str,
+    format: Format,
+) -> Result<Vec<Delivered>, Failure> {
+    let operation = KeyOperation::Revoke {
+        target: format!("person:{name}"),
+        reason: REASON.to_owned(),
+        request: Some(request.to_owned()),
+    };
+    let cause = RevocationCause { reason: REASON, request: Some(request) };
+    journaled(cluster, operation.verb(), &operation.args(0), &mut reporter(format), |on_step| {
+        KeyManager::of(cluster).deliver_narrowing(issuer, name, cause, on_step)
+    })
+}
+
+/// What `keys issue` reports.
+struct Output {
+    issued: IssuedPerson,
+    /// The ssh_config in the keys directory.
+    ssh_config: PathBuf,
+    /// The private key next to the file of `--public-key`.
+    private: Option<PathBuf>,
+    folder: Option<CredentialsFolder>,
+    /// The nodes that got the revocation, if the name was narrowed.
+    delivered: Option<Vec<Delivered>>,
+    warnings: Vec<String>,
+}
+
+impl Output {
+    fn reply(self, cluster: &Cluster, wanted: &Issue) -> Reply {
+        let Output { issued, ssh_config, private, folder, delivered, warnings } = self;
+        let until = time(issued.valid_before);
+        let mut text = format!("issued {} until {until}\n", issued.key_id);
+        // An ssh_config that works on this machine.
+        let mut usable = None;
+        if let Some(folder) = &folder {
+            let files = folder.files();
+            text.push_str(&format!("wrote the credentials to {}\n", folder.path.display()));
+            if !files.key.exists() {
+                text.push_str(&format!("add the private key to it as the file {}\n", folder.name));
+            } else if wanted.files_in.is_none() {
+                usable = Some(files.config);
+            }
+        } else {
+            text.push_str(&format!("certificate {}\n", issued.certificate.display()));
+            text.extend(issued.key.iter().map(|key| format!("key {}\n", key.display())));
+            text.push_str(&format!("ssh_config {}\n", ssh_config.display()));
+            if issued.key.is_some() || private.is_some() {
+                usable = Some(ssh_config.clone());
+            }
+        }
+        let json = json!({
+            "ok": true,
+            "key_id": issued.key_id,
+            "serial": issued.serial.to_string(),
+            "certificate": issued.certificate,
+            "key": issued.key,
+            "ssh_config": ssh_config,
+            "folder": folder.map(|it| it.path),
+            "narrowed": delivered.is_some(),
+            "valid_before": until,
+            "warnings": warnings,
+        });
+        let mut reply = match delivered {
+            Some(delivered) => {
+                text.push_str(&format!("revoked the earlier certificates of {}\n", wanted.name));
+                delivered_reply(text, json, &delivered)
+            }
+            None => Reply { exit: exit::DONE, text, json },
+        };
+        if let (Some(config), Some(node)) = (usable, cluster.topology.nodes.first()) {
+            let file = shell_words::quote(&config.to_string_lossy()).into_owned();
+            let command = format!("ssh -F {file} {} paxos status", node.name);
+            reply.text.push_str(&format!("\ntry next:\n  {command}\n"));
+        }
+        reply
+    }
+}
+
+/// Returns the private key next to a `.pub` file, if the key exists and its path can be written in
+/// an ssh_config.
+fn private_half(public: &Path) -> Option<PathBuf> {
+    let is_public = public.extension().is_some_and(|extension| extension == "pub");
+    let private = std::fs::canonicalize(public.with_extension("")).ok()?;
+    let text = private.to_str()?;
+    // If an ssh_config cannot represent the path, the user has to add the key manually.
+    let is_writable = !text.contains("${") && !text.contains(char::is_control);
+    (is_public && is_writable && private.is_file()).then_some(private)
+}

@@ -1,0 +1,252 @@
+//! `paxos-ctl keys rotate`, `keys rollback` and `keys resume`: replace a CA or a node's key, renew
+//! certificates, and continue an interrupted rotation.
+
+use super::{KeysCommand, delivered_reply};
+use crate::ctl::plan::{CHANGES_PENDING, steps_text};
+use crate::ctl::reply::Reply;
+use crate::output;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use paxos_ssh_controller::apply::rotation::catch_up::HostsReport;
+use paxos_ssh_controller::apply::rotation::commands::KeyManager;
+use paxos_ssh_controller::apply::rotation::delivery::DeliveryState;
+use paxos_ssh_controller::apply::rotation::operation::{KeyOperation, epoch};
+use paxos_ssh_controller::apply::rotation::rotate::{Goal, Rotated};
+use paxos_ssh_controller::desired::PlainKey;
+use paxos_ssh_controller::facts::cluster::Cluster;
+use paxos_ssh_controller::keys::ca_stages::Phase;
+use paxos_ssh_interface::command::words::request::Format;
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
+use paxos_ssh_interface::transport::pki::certify;
+use paxos_ssh_interface::wire::error::Failure;
+use serde_json::json;
+
+/// What is to be rotated.
+#[derive(Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct RotationArgs {
+    /// Replaces this CA
+    #[arg(long, value_name = "ROLE", value_parser = ca_role())]
+    ca: Option<CaRole>,
+    /// Replaces the SSH key of this node; the new one is created on its host
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+    /// Reissues the host certificates of all nodes, with the same CA
+    #[arg(long)]
+    hosts: bool,
+    /// Reissues the peer certificates of all nodes, with the same CA
+    #[arg(long)]
+    peers: bool,
+    /// Reissues the certificates of people in the keys directory, with the same CA
+    #[arg(long)]
+    operators: bool,
+}
+
+fn ca_role() -> impl TypedValueParser<Value = CaRole> {
+    let names = PossibleValuesParser::new(["host", "peer", "operator", "root"]);
+    names.map(|name| CaRole::from_name(&name).expect("clap validated the name"))
+}
+
+/// Returns the parser for `--until`, the stage at which a CA rotation pauses.
+pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
+    let names = PossibleValuesParser::new(["learned", "switched"]);
+    names.map(|name| Goal::named(&name).expect("clap validated the name"))
+}
+
+impl KeysCommand<'_> {
+    pub(super) fn rotate_what(self, what: &RotationArgs, goal: Goal) -> Result<Reply, Failure> {
+        match what {
+            RotationArgs { ca: Some(role), .. } => self.rotate(*role, goal),
+            RotationArgs { node: Some(node), .. } => self.rotate_node(node),
+            RotationArgs { hosts: true, .. } => self.renew_all(CaRole::Host),
+            RotationArgs { peers: true, .. } => self.renew_all(CaRole::Peer),
+            RotationArgs { .. } => self.renew_all(CaRole::Operator),
+        }
+    }
+
+    fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
+        let operation = KeyOperation::RotateNode(node.to_owned());
+        let work = self.run(&operation, |keys, on_step| keys.rotate_node(node, on_step));
+        let replaced = work?;
+        let key = &replaced.key;
+        let revoked = &replaced.revoked;
+        let lines = revoked.lines().join(", ");
+        let epoch = revoked.epoch;
+        let text = format!("the key of {node} is {key}; revoked {lines}; trust bundle {epoch}\n");
+        let json = json!({
+            "node": node,
+            "key": key,
+            "revoked": revoked.lines(),
+            "epoch": epoch,
+        });
+        Ok(delivered_reply(text, json, &replaced.delivered))
+    }
+
+    fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
+        let operation = KeyOperation::RenewAll(role);
+        let renewed = self.run(&operation, |keys, on_step| keys.renew_all(role, on_step))?;
+        let text = if renewed.names.is_empty() {
+            format!("there are no {role} certificates to renew\n")
+        } else {
+            format!(
+                "renewed the {role} certificates of {}; the old ones are valid until they expire\n",
+                renewed.names.join(", ")
+            )
+        };
+        let json = json!({"kind": role.name(), "renewed": renewed.names});
+        Ok(delivered_reply(text, json, &renewed.delivered))
+    }
+
+    fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
+        let operation = KeyOperation::RotateCa(role, goal);
+        let rotated = self.run_journaled(&operation, |keys, on_step| {
+            let rotated = keys.rotate(role, goal, on_step)?;
+            if !rotated.is_paused {
+                keys.deliver_to_sidecars(on_step)?;
+            }
+            Ok(rotated)
+        })?;
+        self.rotated(&rotated)
+    }
+
+    pub(super) fn roll_back(self) -> Result<Reply, Failure> {
+        let operation = KeyOperation::RollBack;
+        let rotated = self.run(&operation, |keys, on_step| keys.roll_back(on_step))?;
+        self.rotated(&rotated)
+    }
+
+    pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
+        let work = self.run_journaled(&KeyOperation::Resume(goal), |keys, on_step| {
+            let (rotated, delivered) = keys.resume(goal, take_over, on_step)?;
+            if rotated.as_ref().is_none_or(|it| !it.is_paused) {
+                keys.deliver_to_sidecars(on_step)?;
+            }
+            Ok((rotated, delivered))
+        });
+        let (rotated, delivered) = work?;
+        if let Some(rotated) = rotated {
+            return self.rotated(&rotated);
+        }
+        Ok(delivered_reply(String::new(), json!({}), &delivered))
+    }
+
+    /// Updates the keys directory from the hosts, and prints the planned steps unless the output
+    /// format is JSON. Returns the epoch (version) of the trust bundle that the operation starts
+    /// from.
+    pub(super) fn show_plan(self, operation: &KeyOperation) -> Result<u64, Failure> {
+        let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+        // The operation repeats this step, and then reports any error and records it in the
+        // journal.
+        let report = manager.open_issuer().and_then(|mut issuer| manager.catch_up(&mut issuer));
+        let Ok(HostsReport { catch_up, .. }) = report else { return epoch(self.cluster) };
+        if self.format == Format::Table {
+            let steps = match *operation {
+                KeyOperation::RotateCa(role, goal) => {
+                    manager.plan_rotation(&catch_up, Some(role), goal)?
+                }
+                KeyOperation::RollBack => manager.plan_rotation(&catch_up, None, Goal::Undone)?,
+                KeyOperation::Resume(goal) => manager.plan_rotation(&catch_up, None, goal)?,
+                _ => Vec::new(),
+            };
+            let mut text: String =
+                catch_up.notes.iter().map(|it| format!("note: {it}\n")).collect();
+            if !steps.is_empty() {
+                text.push_str(&steps_text(&steps, &self.cluster.topology.cluster));
+            }
+            output::stdout(text.as_bytes());
+        }
+        Ok(catch_up.keys.trust_bundle().epoch)
+    }
+
+    /// Builds the reply that reports which stage a CA rotation has reached.
+    fn rotated(self, rotated: &Rotated) -> Result<Reply, Failure> {
+        let keys = self.cluster.existing_keys()?;
+        let role = rotated.role;
+        let epoch = keys.trust_bundle().epoch;
+        let signer = certify::print(keys.signing_key(role)?);
+        let nodes = if rotated.delivered.iter().any(|one| one.reached == DeliveryState::LeftOut) {
+            "every node that was not left out"
+        } else {
+            "every node"
+        };
+        let text = match rotated.phase {
+            Phase::Learning => format!(
+                "{nodes} trusts the new {role} CA; the old one, {signer}, still signs; trust \
+                 bundle {epoch}\n"
+            ),
+            Phase::Switched => format!(
+                "the new {role} CA {signer} signs; the old one is still trusted; trust bundle \
+                 {epoch}\n"
+            ),
+            _ => format!("the {role} CA is {signer}; trust bundle {epoch}\n"),
+        };
+        let json = json!({
+            "authority": role.name(),
+            "stage": phase_name(rotated.phase),
+            "signs": signer,
+            "epoch": epoch,
+            "people": rotated.people,
+            "holders": rotated.holders.names(),
+        });
+        let mut reply = delivered_reply(text, json, &rotated.delivered);
+        let is_settled = rotated.phase == Phase::Settled;
+        if !rotated.people.is_empty() {
+            let people = rotated.people.join(", ");
+            let since = if is_settled {
+                "no longer works"
+            } else {
+                "stops working when the old CA is dropped"
+            };
+            reply.text.push_str(&format!(
+                "new certificates for {people}; a copy of an older certificate {since}\n"
+            ));
+        }
+        if !rotated.holders.is_empty() {
+            reply
+                .text
+                .push_str("the next step locks out these users, unless they get new files:\n");
+            reply.text.push_str(&rotated.holders.describe(self.cluster));
+        }
+        if rotated.is_paused {
+            reply.exit = CHANGES_PENDING;
+        }
+        if !is_settled {
+            let next = ctl_hint!("continue: {}; or undo: {}\n", "keys resume", "keys rollback");
+            reply.text.push_str(&next);
+        }
+        Ok(reply)
+    }
+}
+
+/// Resumes an unfinished `paxos-ctl keys` operation. `listed` holds the public keys that the
+/// inventory lists in `paxos_people`.
+pub(crate) fn resume(
+    cluster: &Cluster,
+    listed: &[PlainKey],
+    operation: KeyOperation,
+    format: Format,
+) -> Result<Reply, Failure> {
+    let command = KeysCommand { cluster, left_out: &[], format };
+    match operation {
+        KeyOperation::RotateCa(role, goal) => command.rotate(role, goal),
+        KeyOperation::RotateNode(node) => command.rotate_node(&node),
+        KeyOperation::RenewAll(role) => command.renew_all(role),
+        KeyOperation::RollBack => command.roll_back(),
+        KeyOperation::Resume(goal) => command.resume(goal, false),
+        KeyOperation::Revoke { target, reason, request } => {
+            command.revoke(&target, &reason, request, false, listed)
+        }
+        KeyOperation::Renew(args) => command.renew_again(&args),
+    }
+}
+
+fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Settled => "settled",
+        Phase::Learning => "learned",
+        Phase::Switched => "switched",
+        Phase::Returning => "returning",
+        Phase::DroppingOld => "forgetting",
+        Phase::DroppingNew => "dropping",
+    }
+}

@@ -1,0 +1,192 @@
+//! `paxos register KEY VALUE -- COMMAND`: runs a service, and keeps a key in the store so that
+//! clients can discover the service. The key exists while `COMMAND` is running and its optional
+//! health check succeeds.
+//!
+//! The key is removed as soon as a shutdown signal arrives. Clients then stop sending new requests
+//! while the service *drains* (finishes its current requests). `COMMAND` is never stopped because
+//! of a cluster failure.
+
+use super::child::{self, Child, Reaper};
+use super::signals::{Sender, Signals, TERMINATING};
+use crate::exit;
+use futures::FutureExt;
+use paxos_ssh_interface::advice::rounded;
+use paxos_ssh_interface::command::words::recipe::RegisterPlan;
+use paxos_ssh_interface::recipes::KvClient;
+use paxos_ssh_interface::recipes::lease::own_note;
+use paxos_ssh_interface::recipes::register::Registrar;
+use paxos_ssh_interface::wire::error::Failure;
+use rustix::process::{Signal, kill_process_group};
+use std::convert::Infallible;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::pin::pin;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// The timeout for a health check. If the check interval is longer, the interval is used instead.
+const CHECK_TIME: Duration = Duration::from_secs(5);
+
+/// The signals that ask a service to shut down.
+const SHUTDOWN: [Signal; 2] = [Signal::TERM, Signal::INT];
+
+/// How long to wait for the key's removal before forwarding a shutdown signal. The value is just
+/// under a second, so that the command receives the signal within one second.
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(900);
+
+/// The delay between attempts to remove the key while the service drains.
+const WITHDRAW_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A running health check. Dropping it kills the check's process group, unless the check has
+/// finished.
+struct Check(Child);
+
+impl Drop for Check {
+    fn drop(&mut self) {
+        if self.0.status().is_none() {
+            let _may_be_gone = kill_process_group(self.0.pid, Signal::KILL);
+        }
+    }
+}
+
+/// Runs the health check once. `line` is its shell command, and `pause` is the check interval. The
+/// error describes how the check failed.
+async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
+    let mut shell = Command::new("/bin/sh");
+    let limit = CHECK_TIME.max(*pause);
+    shell.arg("-c").arg(OsStr::from_bytes(line)).process_group(0);
+    let spawned = reaper.spawn(shell.stdin(Stdio::null()).stdout(Stdio::null()));
+    let run = Check(spawned.map_err(|error| format!("cannot be run ({error})"))?);
+    match timeout(limit, run.0.wait()).await {
+        Ok(0) => Ok(()),
+        Ok(status) => Err(format!("failed with {status}")),
+        Err(_) => Err(format!("took longer than {}", rounded(limit))),
+    }
+}
+
+/// Runs the command and returns its exit status.
+pub(super) async fn run(cluster: &dyn KvClient, plan: &RegisterPlan) -> Result<u8, Failure> {
+    let note = own_note(OsStr::from_bytes(&plan.command[0]));
+    let mut registrar =
+        Registrar::new(plan.key.clone(), plan.value.clone(), plan.ttl_seconds, note);
+    let reaper = Reaper::start()?;
+    let mut signals = Signals::forwarded()?;
+    tokio::select! {
+        biased;
+        (signal, _) = child::forward_until(None, &mut signals, &TERMINATING) => {
+            return Ok(exit::by_signal(signal.as_raw()));
+        }
+        allowed = registrar.check_permissions(cluster) => allowed?,
+    }
+    let command = match reaper.spawn(&mut child::command(&plan.command)) {
+        Ok(command) => command,
+        Err(error) => return Ok(child::cannot_run(&plan.command[0], &error)),
+    };
+    let supervise = async {
+        let shutdown = if plan.keeps_until_exit { &[] } else { &SHUTDOWN[..] };
+        loop {
+            let signal = tokio::select! {
+                signal = child::forward_until(Some(&command), &mut signals, shutdown) => signal,
+                never = keep(cluster, plan, &reaper, &mut registrar) => return never,
+            };
+            drain(cluster, plan, &mut registrar, &command, &mut signals, signal).await;
+        }
+    };
+    let status = tokio::select! {
+        biased;
+        status = command.wait() => status,
+        never = supervise => match never {},
+    };
+    withdraw(cluster, &mut registrar).await;
+    Ok(status)
+}
+
+/// Removes the key, and forwards the shutdown signal `first` to the command.
+///
+/// If the command has not exited within `plan.drain_time` of the latest shutdown signal, this
+/// function returns, and the caller registers the key again.
+async fn drain(
+    cluster: &dyn KvClient,
+    plan: &RegisterPlan,
+    registrar: &mut Registrar,
+    command: &Child,
+    signals: &mut Signals,
+    first: (Signal, Sender),
+) {
+    let removal = async {
+        withdraw(cluster, registrar).await;
+        while registrar.withdraw(cluster).await.is_err() {
+            sleep(WITHDRAW_RETRY_DELAY).await;
+        }
+    };
+    let mut removal = pin!(removal.fuse());
+    let _continues_below = timeout(SIGNAL_DELAY_MAX, &mut removal).await;
+    child::forward(Some(command), first);
+    let mut deadline = Instant::now() + plan.drain_time;
+    loop {
+        tokio::select! {
+            () = &mut removal => {}
+            signal = child::forward_until(Some(command), signals, &SHUTDOWN) => {
+                child::forward(Some(command), signal);
+                deadline = Instant::now() + plan.drain_time;
+            }
+            () = sleep_until(deadline) => break,
+        }
+    }
+    let message = format!(
+        "the command is still running {} after the signal to stop; resuming its registration",
+        rounded(plan.drain_time)
+    );
+    cluster.notify(&message).await;
+}
+
+async fn withdraw(cluster: &dyn KvClient, registrar: &mut Registrar) {
+    if let Err(failure) = registrar.withdraw(cluster).await {
+        cluster
+            .notify(&format!(
+                "cannot remove the key, which will expire after its TTL: {}",
+                failure.message
+            ))
+            .await;
+    }
+}
+
+/// Keeps the key registered while the health check, if any, succeeds. Never returns.
+async fn keep(
+    cluster: &dyn KvClient,
+    plan: &RegisterPlan,
+    reaper: &Reaper,
+    registrar: &mut Registrar,
+) -> Infallible {
+    let Some(wanted) = &plan.check else { return registrar.keep(cluster).await };
+    let mut result = check(reaper, wanted).await;
+    let next = async || {
+        sleep(wanted.1).await;
+        check(reaper, wanted).await
+    };
+    loop {
+        if let Err(why) = &result {
+            cluster
+                .notify(&format!(
+                    "the check {why}; the key is unregistered until the check succeeds"
+                ))
+                .await;
+            withdraw(cluster, registrar).await;
+            while next().await.is_err() {
+                let _was_reported = registrar.withdraw(cluster).await;
+            }
+            cluster.notify("the check succeeded").await;
+        }
+        let failing = async {
+            loop {
+                next().await?;
+            }
+        };
+        result = tokio::select! {
+            failed = failing => failed,
+            never = registrar.keep(cluster) => match never {},
+        };
+    }
+}

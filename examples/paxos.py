@@ -812,6 +812,10 @@ class SshConfig:
         paths = [one.value for one in self._of(node, "certificatefile")] or keys
         return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
 
+    def credentials_stamp(self, node: str) -> object:
+        """Returns a value that changes when the configuration or the node's certificate does."""
+        return self._stamps, [file_stamp(path) for path in self.certificates(node)]
+
     def address(self, node: str) -> tuple[str, int] | None:
         """Returns the host and port to probe, if both are given literally.
 
@@ -1559,12 +1563,13 @@ class Link:
     Callers never block on a mutex, so a call from a signal handler or a finalizer cannot deadlock.
     """
 
-    def __init__(self, channel: Channel) -> None:
-        self.channel = channel
+    def __init__(self, channel: Channel, idle_seconds: float = math.inf) -> None:
+        """The link closes itself once it has been unused for `idle_seconds`."""
+        self.channel, self._idle_seconds = channel, idle_seconds
         self.node = channel.node
         self.is_usable = True
         self.is_open = self.was_asked = self._has_ended = False
-        self.started = time.monotonic()
+        self.started = self._used = time.monotonic()
         # When a large upload last advanced, and when the last response arrived.
         self._uploaded = self._responded = 0.0
         self._ids = itertools.count(1)
@@ -1584,8 +1589,11 @@ class Link:
     def retire(self) -> None:
         """Stops accepting requests, and closes the connection once pending requests finish."""
         self.is_usable = False
-        if not self._callers:
+        if not self._is_in_use():
             self.channel.stop()
+
+    def _is_in_use(self) -> bool:
+        return bool(self._callers)
 
     def _send(self, line: bytes) -> None:
         self._unsent.append(line)
@@ -1630,7 +1638,9 @@ class Link:
         try:
             while not channel.ended:
                 with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
-                    wait_until_ready(channel.stream, 60)
+                    wait_until_ready(channel.stream, min(self._idle_seconds, 60))
+                if time.monotonic() > self._used + self._idle_seconds and not self._is_in_use():
+                    self.retire()
                 channel.receive()
                 while channel.lines:
                     line = channel.lines.popleft()
@@ -1708,6 +1718,232 @@ class LinkAttempt(Attempt):
         return None if line is None else parse_response(line)
 
 
+# ---- _master.py ----
+# Runs streams as sessions of one ssh connection, so that each does not have to log in.
+#
+# The connection is an `ssh` process in `ControlMaster` mode. The client requests sessions on its
+# control socket, as OpenSSH's PROTOCOL.mux describes. Calls and lease renewals never use it.
+
+# A node allows 32 sessions at once, and 10,000 in total. It may still count closed sessions when it
+# receives new ones, so the client uses less than half.
+SESSIONS_MAX, SESSIONS_TOTAL_MAX = 15, 9000
+MASTER_IDLE_SECONDS = 60
+
+# ssh expands some characters in a path, and adds a suffix that must still fit a socket address.
+PLAIN_FOLDER = re.compile(r"/[\w/.-]{1,80}", re.ASCII)
+
+MUX_VERSION, MUX_HELLO, MUX_NEW_SESSION = 4, 0x00000001, 0x10000002
+MUX_DENIED, MUX_FAILURE, MUX_EXIT = 0x80000002, 0x80000003, 0x80000004
+MUX_NO_ESCAPE = 0xFFFFFFFF
+MUX_REPLY_SECONDS = 2
+
+
+class MuxMessage(NamedTuple):
+    kind: int
+    body: bytes
+
+
+class MasterChannel(SshChannel):
+    """The ssh process of a shared connection.
+
+    Its control socket is created in a private directory, and both are removed as soon as the login
+    has finished. From then on, the socket can be reached only through a file descriptor.
+    """
+
+    def __init__(self, node: str, options: list[str], folder: str | None) -> None:
+        self._control: int | None = None
+        self._private = private = tempfile.mkdtemp(prefix="paxos-")
+        self._owner = os.getpid()
+        try:
+            if not PLAIN_FOLDER.fullmatch(private):
+                raise LocalError(f"ssh cannot create a socket in {private}", "change TMPDIR")
+            sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", f"{private}/s"]
+            super().__init__(node, [*sharing, *options], folder, BATCH_COMMAND, None, [], False)
+        except BaseException:
+            self._remove_directory()
+            raise
+
+    def connect(self) -> socket.socket:
+        """Connects to the control socket. The caller must hold FORK_LOCK."""
+        if self._control is None:
+            raise LocalError("the shared connection has no control socket")
+        with contextlib.ExitStack() as ours:
+            control = socket.socket(socket.AF_UNIX)
+            ours.callback(control.close)
+            control.setblocking(False)
+            control.connect(f"/proc/self/fd/{self._control}")
+            ours.pop_all()
+        return control
+
+    def stop(self) -> None:
+        super().stop()
+        self._remove_directory()
+
+    def _take(self, data: bytes) -> None:
+        if self._control is None:
+            with FORK_LOCK, contextlib.suppress(OSError):
+                self._control = os.open(f"{self._private}/s", os.O_PATH)
+            self._remove_directory()
+        super()._take(data)
+
+    def _remove_directory(self) -> None:
+        if self._owner == os.getpid():
+            with contextlib.suppress(OSError):
+                for name in os.listdir(self._private):
+                    os.unlink(f"{self._private}/{name}")
+                os.rmdir(self._private)
+
+    def _close_descriptors(self) -> None:
+        super()._close_descriptors()
+        # `connect` must not use the number once another connection may have taken it.
+        with FORK_LOCK:
+            control, self._control = self._control, None
+        if control is not None:
+            os.close(control)
+
+
+class Master(Link):
+    """A shared connection. Its own command only reports when the login has finished."""
+
+    channel: MasterChannel
+
+    def __init__(self, channel: MasterChannel, credentials: object) -> None:
+        # Identifies the versions of the files with which the connection has logged in.
+        self.credentials = credentials
+        self.has_refused = False
+        self._sessions: set[object] = set()
+        self._opened = 0
+        super().__init__(channel, MASTER_IDLE_SECONDS)
+
+    def session(self, command: bytes) -> Channel | None:
+        """Starts a command without input. Returns None if it needs a connection of its own."""
+        if not (self.is_open and self.is_usable) or len(self._sessions) >= SESSIONS_MAX:
+            return None
+        self._sessions.add(ticket := object())
+        self._opened += 1
+        if self._opened >= SESSIONS_TOTAL_MAX:
+            self.is_usable = False
+        try:
+            return SessionChannel(self, ticket, command)
+        except BaseException as error:
+            self.is_usable = False
+            self.release(ticket)
+            if isinstance(error, OSError):
+                return None
+            raise
+
+    def refused(self) -> None:
+        self.has_refused = True
+        self.retire()
+
+    def release(self, ticket: object) -> None:
+        self._used = time.monotonic()
+        self._sessions.discard(ticket)
+        if not self.is_usable:
+            self.retire()
+
+    def _is_in_use(self) -> bool:
+        return bool(self._sessions)
+
+
+class SessionChannel(Channel):
+    """A command on a shared connection. ssh closes the session when its control socket closes."""
+
+    def __init__(self, master: Master, ticket: object, command: bytes) -> None:
+        super().__init__(master.node)
+        self._master, self._ticket = master, ticket
+        with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
+            self.stream, output = socket_pair(ours, theirs)
+            self._stderr, stderr = socket_pair(ours, theirs)
+            no_input = os.open(os.devnull, os.O_RDONLY)
+            theirs.callback(os.close, no_input)
+            self._control = master.channel.connect()
+            ours.callback(self._control.close)
+            self._control.sendall(session_request(command), SEND_FLAGS)
+            for descriptor in no_input, output.fileno(), stderr.fileno():
+                rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", descriptor)
+                self._control.sendmsg([b"\0"], [rights], SEND_FLAGS)
+            self._bind()
+            ours.pop_all()
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        reply = await mux_reply(self._control, waiting, [MUX_EXIT, MUX_DENIED, MUX_FAILURE])
+        with contextlib.suppress(OSError):
+            self.errors = self._stderr.recv(1 << 18)[-ERROR_BYTES:]
+        self.errors = self.errors or self._master.channel.errors
+        if not reply:
+            return False
+        if reply.kind != MUX_EXIT:
+            self._master.refused()
+            return False
+        status = int.from_bytes(reply.body[-4:], "big")
+        # ssh passes the status on before it has written all output. The output is therefore
+        # complete only if ssh is still running.
+        return status == 0 and await self._is_master_running(waiting)
+
+    async def _is_master_running(self, waiting: Waiting) -> bool:
+        try:
+            with FORK_LOCK:
+                self._control.close()
+                self._control = self._master.channel.connect()
+        except OSError:
+            return False
+        return await mux_reply(self._control, waiting, [MUX_HELLO]) is not None
+
+    def stop(self) -> None:
+        super().stop()
+        with contextlib.suppress(OSError):
+            self._control.shutdown(socket.SHUT_RDWR)
+        self._master.release(self._ticket)
+
+    def _close_descriptors(self) -> None:
+        super()._close_descriptors()
+        self._stderr.close()
+        self._control.close()
+
+
+async def mux_reply(control: socket.socket, waiting: Waiting,
+                    kinds: Sequence[int]) -> MuxMessage | None:
+    """Returns the first message of one of these kinds, or None if ssh sends none in time."""
+    deadline = time.monotonic() + MUX_REPLY_SECONDS
+    unread = b""
+    while (left := deadline - time.monotonic()) > 0:
+        try:
+            data = control.recv(READ_BYTES)
+        except BlockingIOError:
+            with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
+                await waiting.ready(control, left)
+            continue
+        except OSError:
+            return None
+        if not data:
+            return None
+        unread += data
+        while len(unread) >= (end := 4 + int.from_bytes(unread[:4], "big")):
+            message = MuxMessage(int.from_bytes(unread[4:8], "big"), unread[8:end])
+            if message.kind in kinds:
+                return message
+            unread = unread[end:]
+    return None
+
+
+def session_request(command: bytes) -> bytes:
+    def sized(data: bytes) -> bytes:
+        return struct.pack(">I", len(data)) + data
+
+    hello = struct.pack(">II", MUX_HELLO, MUX_VERSION)
+    request = b"".join([
+        struct.pack(">II", MUX_NEW_SESSION, 0),  # The request id.
+        sized(b""),  # Reserved.
+        struct.pack(">IIII", False, False, False, False),  # Terminal, X11, agent and subsystem.
+        struct.pack(">I", MUX_NO_ESCAPE),
+        sized(b""),  # The terminal's type.
+        sized(command),
+        sized(b"PAXOS_FAILOVER=1"),
+    ])
+    return sized(hello) + sized(request)
+
+
 # ---- _probe.py ----
 # TCP probes that quickly detect unreachable hosts, for which ssh would wait several seconds.
 
@@ -1771,6 +2007,9 @@ class Probe:
 # The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
+# The minimum time between two attempts to open an optional shared connection to a node.
+SHARING_RETRY_SECONDS = 10
+
 # The maximum number of concurrent calls with a dedicated connection. It keeps the process from
 # running out of file descriptors.
 OWN_CONNECTIONS_MAX = 64
@@ -1812,8 +2051,9 @@ class BaseClient(ProcessBound):
         self._bind()
 
     def __del__(self) -> None:
-        for link in getattr(self, "_links", {}).values():
-            link.retire()
+        for links in getattr(self, "_links", {}), getattr(self, "_masters", {}):
+            for link in links.values():
+                link.retire()
 
     def _absolute(self, path: str) -> str:
         return os.path.join(self._folder or "", path)
@@ -1830,6 +2070,9 @@ class BaseClient(ProcessBound):
         # The number of responses that are owed for hedges, and the node that responded last.
         self._hedge_debt, self._responding = 0, ""
         self._links: dict[tuple[str, str], Link] = {}
+        self._masters: dict[str, Master] = {}
+        # When a shared connection may next be opened, for each node that has had a stream.
+        self._masters_due: dict[str, float] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
 
@@ -1915,7 +2158,8 @@ class BaseClient(ProcessBound):
                 self.nodes.rotate(-1)
                 self._failed.add(node)
 
-    def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
+    def _open(self, node: str, command: bytes, stdin: bytes | None,
+              may_share: bool = False) -> Channel:
         with self._mutex:
             self._first_node()
             channel: Channel
@@ -1923,13 +2167,39 @@ class BaseClient(ProcessBound):
                 channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
-                channel = SshChannel(node, options, self._folder, command, stdin,
-                                     self._config.certificates(node), self._is_behind_sshd(node))
+                master = self._master(self._config, node, options) if may_share else None
+                channel = (master and master.session(command)) or SshChannel(
+                    node, options, self._folder, command, stdin, self._config.certificates(node),
+                    self._is_behind_sshd(node))
             else:
                 # Do not run ssh, which would try to resolve the unknown alias through DNS.
                 raise NoHost(f"the ssh_config no longer has {node}", "regenerate the file")
             self._channels.add(channel)
             return channel
+
+    def _master(self, config: SshConfig, node: str, options: list[str]) -> Master | None:
+        """Returns the connection that streams to `node` share. The second stream starts it.
+
+        No stream waits for this connection, so its failures need no reporting.
+        """
+        if sys.platform != "linux" or self._is_behind_sshd(node) or EXITING.is_set():
+            return None
+        credentials, now = config.credentials_stamp(node), time.monotonic()
+        if master := self._masters.get(node):
+            if master.has_refused:
+                return None  # The node allows fewer sessions than it does by default.
+            if master.is_usable and master.credentials == credentials:
+                return master
+            self._masters.pop(node).retire()
+        if node not in self._masters_due:
+            self._masters_due[node] = now
+        elif now >= self._masters_due[node]:
+            self._masters_due[node] = now + SHARING_RETRY_SECONDS
+            with contextlib.suppress(OSError):
+                channel = MasterChannel(node, options, self._folder)
+                self._channels.add(channel)
+                self._masters[node] = Master(channel, credentials)
+        return None
 
     def _link(self, lane: str, node: str) -> Link | None:
         """Returns the lane's link to `node`, or None if each call must open its own channel.
@@ -1983,6 +2253,7 @@ class BaseClient(ProcessBound):
         with self._mutex:
             self._closed = True
             self._links.clear()
+            self._masters.clear()
             channels = list(self._channels)
         for channel in channels:
             channel.stop()
@@ -2038,15 +2309,18 @@ class Request:
             line += b" " + enclosed(self.data)
         return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
 
-    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"") -> Channel:
-        """Starts the request as a standalone command."""
+    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"",
+             is_stream: bool = False) -> Channel:
+        """Starts the request as a standalone command. Streams may share an ssh connection."""
         command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, self.words)
         if self.data is not None:
             if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
                 command, stdin = command + b" -", self.data
             else:
                 command += b" " + enclosed(self.data)
-        return client._open(node, command, stdin)
+        # On a shared connection, a node could mistake interrupted input for complete input.
+        may_share = is_stream and not stdin and len(command) <= OPERAND_BYTES_MAX
+        return client._open(node, command, stdin, may_share)
 
 
 class Failover:
@@ -2225,7 +2499,7 @@ class Requests:
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[bytes]:
         """Runs a command to completion, with no time limit, and returns its lines of output."""
-        channel = request.open(self.client, node, self.client.timeout, stdin)
+        channel = request.open(self.client, node, self.client.timeout, stdin, is_stream=True)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
             while channel.lines or not channel.ended:
@@ -2638,7 +2912,7 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def _connect(self, node: str) -> None:
         client = self._client
-        self._channel = self._cursor.request().open(client, node, client.timeout)
+        self._channel = self._cursor.request().open(client, node, client.timeout, is_stream=True)
         if self._cursor.has_progress:
             start_seconds = client.timeout + client._seconds_to_connect(node)
             self._silence_max = SILENCE_SECONDS_MAX + start_seconds

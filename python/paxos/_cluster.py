@@ -10,6 +10,7 @@ import collections
 import contextlib
 import math
 import os
+import sys
 import threading
 import time
 import weakref
@@ -20,6 +21,7 @@ from ._config import SshConfig
 from ._dials import DialLimit
 from ._errors import Closed, LocalError, NoHost
 from ._link import BATCH_COMMAND, Link
+from ._master import Master, MasterChannel
 from ._probe import (BANNER_SECONDS, DISTANT_SECONDS, NEXT_PROBE_SECONDS, PROBE_SECONDS_MAX,
                      SILENT_SECONDS, Probe)
 from ._process import EXITING, ProcessBound
@@ -32,6 +34,9 @@ if TYPE_CHECKING:
 
 # The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
+
+# The minimum time between two attempts to open an optional shared connection to a node.
+SHARING_RETRY_SECONDS = 10
 
 # The maximum number of concurrent calls with a dedicated connection. It keeps the process from
 # running out of file descriptors.
@@ -74,8 +79,9 @@ class BaseClient(ProcessBound):
         self._bind()
 
     def __del__(self) -> None:
-        for link in getattr(self, "_links", {}).values():
-            link.retire()
+        for links in getattr(self, "_links", {}), getattr(self, "_masters", {}):
+            for link in links.values():
+                link.retire()
 
     def _absolute(self, path: str) -> str:
         return os.path.join(self._folder or "", path)
@@ -92,6 +98,9 @@ class BaseClient(ProcessBound):
         # The number of responses that are owed for hedges, and the node that responded last.
         self._hedge_debt, self._responding = 0, ""
         self._links: dict[tuple[str, str], Link] = {}
+        self._masters: dict[str, Master] = {}
+        # When a shared connection may next be opened, for each node that has had a stream.
+        self._masters_due: dict[str, float] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
         self._leases: set[BaseLease] = set()
 
@@ -177,7 +186,8 @@ class BaseClient(ProcessBound):
                 self.nodes.rotate(-1)
                 self._failed.add(node)
 
-    def _open(self, node: str, command: bytes, stdin: bytes | None) -> Channel:
+    def _open(self, node: str, command: bytes, stdin: bytes | None,
+              may_share: bool = False) -> Channel:
         with self._mutex:
             self._first_node()
             channel: Channel
@@ -185,13 +195,39 @@ class BaseClient(ProcessBound):
                 channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
-                channel = SshChannel(node, options, self._folder, command, stdin,
-                                     self._config.certificates(node), self._is_behind_sshd(node))
+                master = self._master(self._config, node, options) if may_share else None
+                channel = (master and master.session(command)) or SshChannel(
+                    node, options, self._folder, command, stdin, self._config.certificates(node),
+                    self._is_behind_sshd(node))
             else:
                 # Do not run ssh, which would try to resolve the unknown alias through DNS.
                 raise NoHost(f"the ssh_config no longer has {node}", "regenerate the file")
             self._channels.add(channel)
             return channel
+
+    def _master(self, config: SshConfig, node: str, options: list[str]) -> Master | None:
+        """Returns the connection that streams to `node` share. The second stream starts it.
+
+        No stream waits for this connection, so its failures need no reporting.
+        """
+        if sys.platform != "linux" or self._is_behind_sshd(node) or EXITING.is_set():
+            return None
+        credentials, now = config.credentials_stamp(node), time.monotonic()
+        if master := self._masters.get(node):
+            if master.has_refused:
+                return None  # The node allows fewer sessions than it does by default.
+            if master.is_usable and master.credentials == credentials:
+                return master
+            self._masters.pop(node).retire()
+        if node not in self._masters_due:
+            self._masters_due[node] = now
+        elif now >= self._masters_due[node]:
+            self._masters_due[node] = now + SHARING_RETRY_SECONDS
+            with contextlib.suppress(OSError):
+                channel = MasterChannel(node, options, self._folder)
+                self._channels.add(channel)
+                self._masters[node] = Master(channel, credentials)
+        return None
 
     def _link(self, lane: str, node: str) -> Link | None:
         """Returns the lane's link to `node`, or None if each call must open its own channel.
@@ -245,6 +281,7 @@ class BaseClient(ProcessBound):
         with self._mutex:
             self._closed = True
             self._links.clear()
+            self._masters.clear()
             channels = list(self._channels)
         for channel in channels:
             channel.stop()

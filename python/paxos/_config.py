@@ -54,6 +54,10 @@ class SshConfig:
         paths = [one.value for one in self._of(node, "certificatefile")] or keys
         return [os.path.expanduser(path.replace("%d", "~").replace("%%", "%")) for path in paths]
 
+    def credentials_stamp(self, node: str) -> object:
+        """Returns a value that changes when the configuration or the node's certificate does."""
+        return self._stamps, [file_stamp(path) for path in self.certificates(node)]
+
     def address(self, node: str) -> tuple[str, int] | None:
         """Returns the host and port to probe, if both are given literally.
 

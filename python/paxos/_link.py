@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import itertools
+import math
 import threading
 import time
 
@@ -26,12 +27,13 @@ class Link:
     Callers never block on a mutex, so a call from a signal handler or a finalizer cannot deadlock.
     """
 
-    def __init__(self, channel: Channel) -> None:
-        self.channel = channel
+    def __init__(self, channel: Channel, idle_seconds: float = math.inf) -> None:
+        """The link closes itself once it has been unused for `idle_seconds`."""
+        self.channel, self._idle_seconds = channel, idle_seconds
         self.node = channel.node
         self.is_usable = True
         self.is_open = self.was_asked = self._has_ended = False
-        self.started = time.monotonic()
+        self.started = self._used = time.monotonic()
         # When a large upload last advanced, and when the last response arrived.
         self._uploaded = self._responded = 0.0
         self._ids = itertools.count(1)
@@ -51,8 +53,11 @@ class Link:
     def retire(self) -> None:
         """Stops accepting requests, and closes the connection once pending requests finish."""
         self.is_usable = False
-        if not self._callers:
+        if not self._is_in_use():
             self.channel.stop()
+
+    def _is_in_use(self) -> bool:
+        return bool(self._callers)
 
     def _send(self, line: bytes) -> None:
         self._unsent.append(line)
@@ -97,7 +102,9 @@ class Link:
         try:
             while not channel.ended:
                 with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
-                    wait_until_ready(channel.stream, 60)
+                    wait_until_ready(channel.stream, min(self._idle_seconds, 60))
+                if time.monotonic() > self._used + self._idle_seconds and not self._is_in_use():
+                    self.retire()
                 channel.receive()
                 while channel.lines:
                     line = channel.lines.popleft()

@@ -69,15 +69,18 @@ class Request:
             line += b" " + enclosed(self.data)
         return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
 
-    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"") -> Channel:
-        """Starts the request as a standalone command."""
+    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"",
+             is_stream: bool = False) -> Channel:
+        """Starts the request as a standalone command. Streams may share an ssh connection."""
         command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, self.words)
         if self.data is not None:
             if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
                 command, stdin = command + b" -", self.data
             else:
                 command += b" " + enclosed(self.data)
-        return client._open(node, command, stdin)
+        # On a shared connection, a node could mistake interrupted input for complete input.
+        may_share = is_stream and not stdin and len(command) <= OPERAND_BYTES_MAX
+        return client._open(node, command, stdin, may_share)
 
 
 class Failover:
@@ -256,7 +259,7 @@ class Requests:
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[bytes]:
         """Runs a command to completion, with no time limit, and returns its lines of output."""
-        channel = request.open(self.client, node, self.client.timeout, stdin)
+        channel = request.open(self.client, node, self.client.timeout, stdin, is_stream=True)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
             while channel.lines or not channel.ended:

@@ -144,7 +144,7 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def _connect(self, node: str) -> None:
         client = self._client
-        self._channel = self._cursor.request().open(client, node, client.timeout)
+        self._channel = self._cursor.request().open(client, node, client.timeout, is_stream=True)
         if self._cursor.has_progress:
             start_seconds = client.timeout + client._seconds_to_connect(node)
             self._silence_max = SILENCE_SECONDS_MAX + start_seconds

@@ -100,14 +100,15 @@ def test_no_ssh_outlives_its_program(cluster: Cluster, key: str, end: str) -> No
         {end}
     """) as program:
         next_line(program)
-        # The lock waiter starts its ssh process only after it has joined the queue.
-        until(lambda: len(ssh_children(program.pid)) >= 4)
+        # The lock waiter starts its ssh process only after it has joined the queue. As the
+        # second stream, it also starts the connection for later streams.
+        until(lambda: len(ssh_children(program.pid)) >= 5)
         its = ssh_children(program.pid)
         # Suspend the ssh processes, so that they cannot notice the parent's exit by themselves.
         for pid in its:
             os.kill(pid, signal.SIGSTOP)
         try:
-            assert len(its) == 4 and program.communicate(timeout=PATIENCE)[1] == ""
+            assert len(its) == 5 and program.communicate(timeout=PATIENCE)[1] == ""
             until(lambda: not running(its))
         finally:
             for pid in running(its):

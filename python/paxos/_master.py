@@ -1,0 +1,241 @@
+"""Runs streams as sessions of one ssh connection, so that each does not have to log in.
+
+The connection is an `ssh` process in `ControlMaster` mode. The client requests sessions on its
+control socket, as OpenSSH's PROTOCOL.mux describes. Calls and lease renewals never use it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import socket
+import struct
+import tempfile
+import time
+from typing import NamedTuple, Sequence
+
+from ._channel import ERROR_BYTES, READ_BYTES, SEND_FLAGS, Channel, SshChannel, socket_pair
+from ._errors import LocalError
+from ._link import BATCH_COMMAND, Link
+from ._process import FORK_LOCK
+from ._waiting import Waiting
+
+# A node allows 32 sessions at once, and 10,000 in total. It may still count closed sessions when it
+# receives new ones, so the client uses less than half.
+SESSIONS_MAX, SESSIONS_TOTAL_MAX = 15, 9000
+MASTER_IDLE_SECONDS = 60
+
+# ssh expands some characters in a path, and adds a suffix that must still fit a socket address.
+PLAIN_FOLDER = re.compile(r"/[\w/.-]{1,80}", re.ASCII)
+
+MUX_VERSION, MUX_HELLO, MUX_NEW_SESSION = 4, 0x00000001, 0x10000002
+MUX_DENIED, MUX_FAILURE, MUX_EXIT = 0x80000002, 0x80000003, 0x80000004
+MUX_NO_ESCAPE = 0xFFFFFFFF
+MUX_REPLY_SECONDS = 2
+
+
+class MuxMessage(NamedTuple):
+    kind: int
+    body: bytes
+
+
+class MasterChannel(SshChannel):
+    """The ssh process of a shared connection.
+
+    Its control socket is created in a private directory, and both are removed as soon as the login
+    has finished. From then on, the socket can be reached only through a file descriptor.
+    """
+
+    def __init__(self, node: str, options: list[str], folder: str | None) -> None:
+        self._control: int | None = None
+        self._private = private = tempfile.mkdtemp(prefix="paxos-")
+        self._owner = os.getpid()
+        try:
+            if not PLAIN_FOLDER.fullmatch(private):
+                raise LocalError(f"ssh cannot create a socket in {private}", "change TMPDIR")
+            sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", f"{private}/s"]
+            super().__init__(node, [*sharing, *options], folder, BATCH_COMMAND, None, [], False)
+        except BaseException:
+            self._remove_directory()
+            raise
+
+    def connect(self) -> socket.socket:
+        """Connects to the control socket. The caller must hold FORK_LOCK."""
+        if self._control is None:
+            raise LocalError("the shared connection has no control socket")
+        with contextlib.ExitStack() as ours:
+            control = socket.socket(socket.AF_UNIX)
+            ours.callback(control.close)
+            control.setblocking(False)
+            control.connect(f"/proc/self/fd/{self._control}")
+            ours.pop_all()
+        return control
+
+    def stop(self) -> None:
+        super().stop()
+        self._remove_directory()
+
+    def _take(self, data: bytes) -> None:
+        if self._control is None:
+            with FORK_LOCK, contextlib.suppress(OSError):
+                self._control = os.open(f"{self._private}/s", os.O_PATH)
+            self._remove_directory()
+        super()._take(data)
+
+    def _remove_directory(self) -> None:
+        if self._owner == os.getpid():
+            with contextlib.suppress(OSError):
+                for name in os.listdir(self._private):
+                    os.unlink(f"{self._private}/{name}")
+                os.rmdir(self._private)
+
+    def _close_descriptors(self) -> None:
+        super()._close_descriptors()
+        # `connect` must not use the number once another connection may have taken it.
+        with FORK_LOCK:
+            control, self._control = self._control, None
+        if control is not None:
+            os.close(control)
+
+
+class Master(Link):
+    """A shared connection. Its own command only reports when the login has finished."""
+
+    channel: MasterChannel
+
+    def __init__(self, channel: MasterChannel, credentials: object) -> None:
+        # Identifies the versions of the files with which the connection has logged in.
+        self.credentials = credentials
+        self.has_refused = False
+        self._sessions: set[object] = set()
+        self._opened = 0
+        super().__init__(channel, MASTER_IDLE_SECONDS)
+
+    def session(self, command: bytes) -> Channel | None:
+        """Starts a command without input. Returns None if it needs a connection of its own."""
+        if not (self.is_open and self.is_usable) or len(self._sessions) >= SESSIONS_MAX:
+            return None
+        self._sessions.add(ticket := object())
+        self._opened += 1
+        if self._opened >= SESSIONS_TOTAL_MAX:
+            self.is_usable = False
+        try:
+            return SessionChannel(self, ticket, command)
+        except BaseException as error:
+            self.is_usable = False
+            self.release(ticket)
+            if isinstance(error, OSError):
+                return None
+            raise
+
+    def refused(self) -> None:
+        self.has_refused = True
+        self.retire()
+
+    def release(self, ticket: object) -> None:
+        self._used = time.monotonic()
+        self._sessions.discard(ticket)
+        if not self.is_usable:
+            self.retire()
+
+    def _is_in_use(self) -> bool:
+        return bool(self._sessions)
+
+
+class SessionChannel(Channel):
+    """A command on a shared connection. ssh closes the session when its control socket closes."""
+
+    def __init__(self, master: Master, ticket: object, command: bytes) -> None:
+        super().__init__(master.node)
+        self._master, self._ticket = master, ticket
+        with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
+            self.stream, output = socket_pair(ours, theirs)
+            self._stderr, stderr = socket_pair(ours, theirs)
+            no_input = os.open(os.devnull, os.O_RDONLY)
+            theirs.callback(os.close, no_input)
+            self._control = master.channel.connect()
+            ours.callback(self._control.close)
+            self._control.sendall(session_request(command), SEND_FLAGS)
+            for descriptor in no_input, output.fileno(), stderr.fileno():
+                rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", descriptor)
+                self._control.sendmsg([b"\0"], [rights], SEND_FLAGS)
+            self._bind()
+            ours.pop_all()
+
+    async def succeeded(self, waiting: Waiting) -> bool:
+        reply = await mux_reply(self._control, waiting, [MUX_EXIT, MUX_DENIED, MUX_FAILURE])
+        with contextlib.suppress(OSError):
+            self.errors = self._stderr.recv(1 << 18)[-ERROR_BYTES:]
+        self.errors = self.errors or self._master.channel.errors
+        if not reply:
+            return False
+        if reply.kind != MUX_EXIT:
+            self._master.refused()
+            return False
+        status = int.from_bytes(reply.body[-4:], "big")
+        # ssh passes the status on before it has written all output. The output is therefore
+        # complete only if ssh is still running.
+        return status == 0 and await self._is_master_running(waiting)
+
+    async def _is_master_running(self, waiting: Waiting) -> bool:
+        try:
+            with FORK_LOCK:
+                self._control.close()
+                self._control = self._master.channel.connect()
+        except OSError:
+            return False
+        return await mux_reply(self._control, waiting, [MUX_HELLO]) is not None
+
+    def stop(self) -> None:
+        super().stop()
+        with contextlib.suppress(OSError):
+            self._control.shutdown(socket.SHUT_RDWR)
+        self._master.release(self._ticket)
+
+    def _close_descriptors(self) -> None:
+        super()._close_descriptors()
+        self._stderr.close()
+        self._control.close()
+
+
+async def mux_reply(control: socket.socket, waiting: Waiting,
+                    kinds: Sequence[int]) -> MuxMessage | None:
+    """Returns the first message of one of these kinds, or None if ssh sends none in time."""
+    deadline = time.monotonic() + MUX_REPLY_SECONDS
+    unread = b""
+    while (left := deadline - time.monotonic()) > 0:
+        try:
+            data = control.recv(READ_BYTES)
+        except BlockingIOError:
+            with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
+                await waiting.ready(control, left)
+            continue
+        except OSError:
+            return None
+        if not data:
+            return None
+        unread += data
+        while len(unread) >= (end := 4 + int.from_bytes(unread[:4], "big")):
+            message = MuxMessage(int.from_bytes(unread[4:8], "big"), unread[8:end])
+            if message.kind in kinds:
+                return message
+            unread = unread[end:]
+    return None
+
+
+def session_request(command: bytes) -> bytes:
+    def sized(data: bytes) -> bytes:
+        return struct.pack(">I", len(data)) + data
+
+    hello = struct.pack(">II", MUX_HELLO, MUX_VERSION)
+    request = b"".join([
+        struct.pack(">II", MUX_NEW_SESSION, 0),  # The request id.
+        sized(b""),  # Reserved.
+        struct.pack(">IIII", False, False, False, False),  # Terminal, X11, agent and subsystem.
+        struct.pack(">I", MUX_NO_ESCAPE),
+        sized(b""),  # The terminal's type.
+        sized(command),
+        sized(b"PAXOS_FAILOVER=1"),
+    ])
+    return sized(hello) + sized(request)

@@ -1,0 +1,223 @@
+"""Tests the ssh connection that the streams of a client share."""
+
+from __future__ import annotations
+
+import asyncio
+import importlib.util
+import os
+import signal
+import socket
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from harness import PATIENCE, Cluster, next_line, running, ssh_children, until
+
+from paxos import Client, _cluster, _master, aio
+from paxos._cluster import BaseClient
+from paxos._master import Master, SessionChannel
+from paxos._requests import Request
+from paxos._waiting import BLOCKING, run_blocking
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="streams share only on Linux")
+
+# Source code that leaves `events` as a watch on the shared connection.
+SHARED_WATCH = """
+        while type((events := client.watch(key))._channel).__name__ != "SessionChannel":
+            events.close()
+            time.sleep(0.05)
+"""
+
+
+def share(client: BaseClient) -> Master:
+    """Opens streams until one uses a shared connection, and returns that connection."""
+    def stream() -> Master | None:
+        channel = Request("export", ["none"]).open(client, client.nodes[0], 20, is_stream=True)
+        channel.close()
+        return channel._master if isinstance(channel, SessionChannel) else None
+    return until(stream)
+
+
+def test_streams_do_not_log_in(cluster: Cluster, client: Client, key: str,
+                               monkeypatch: pytest.MonkeyPatch) -> None:
+    holder = client.elect(f"{key}-lock", "first")
+    share(client)
+    monkeypatch.setattr(_cluster, "SshChannel", None)
+    with client.watch(key) as events, client.view(key + "/") as view, ThreadPoolExecutor() as pool:
+        waiter = pool.submit(client.lock, f"{key}-lock")
+        until(lambda: client.count(f"{key}-lock") == 2)
+        revision = client.put(key, b"\xff\n")
+        assert next(events)[2:4] == (b"\xff\n", revision) and not next(view).items
+        holder.release()
+        waiter.result(PATIENCE).release()
+        assert [change.revision for change in client.history(key).changes] == [revision]
+        assert client.export(key).decode() == cluster.paxos("export", key)
+
+
+def test_unread_watches_delay_nothing(client: Client, key: str) -> None:
+    lock = client.lock(f"{key}-lock", ttl=6)
+    master = share(client)
+    unread = [client.watch(f"{key}-large") for _ in range(3)]
+    for _ in range(12):
+        client.put(f"{key}-large", b"x" * 1_000_000)
+    with client.watch(key) as events:
+        revision = client.put(key, "v")
+        event = events.poll(PATIENCE)
+        assert event and event.revision == revision and len(master._sessions) == 4
+    assert not lock.lost(7)
+    assert len({next(unread[0]).revision for _ in range(12)}) == 12
+
+
+def test_a_watch_survives_the_connection(client: Client, key: str) -> None:
+    master, events = share(client), client.watch(key)
+    revisions = [client.put(key, "1")]
+    os.kill(master.channel._ssh.pid, signal.SIGKILL)
+    revisions.append(client.put(key, "2"))
+    assert [next(events).revision for _ in revisions] == revisions
+    assert client.history(key).changes
+
+
+def test_output_that_ssh_did_not_write_is_a_failure(client: Client, key: str) -> None:
+    client.put(key, b"x" * 1_000_000)  # This fits in the buffer of ssh, but not in a socket's.
+    master = share(client)
+    channel = Request("export", [key]).open(client, master.node, 20, is_stream=True)
+    assert isinstance(channel, SessionChannel)
+
+    def has_exit_status() -> bool:
+        run_blocking(BLOCKING.ready(channel._control, PATIENCE))
+        return _master.MUX_EXIT.to_bytes(4, "big") in channel._control.recv(4096, socket.MSG_PEEK)
+    until(has_exit_status)
+    os.kill(master.channel._ssh.pid, signal.SIGKILL)
+    until(lambda: not running({master.channel._ssh.pid}))
+    assert not run_blocking(channel.succeeded(BLOCKING))
+    channel.close()
+
+
+@pytest.mark.parametrize("limit", [_master.SESSIONS_MAX, 100])
+def test_more_watches_than_a_node_allows_sessions(client: Client, key: str, limit: int,
+                                                  monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_master, "SESSIONS_MAX", limit)
+    master = share(client)
+    watches = [client.watch(key) for _ in range(34)]
+    revision = client.put(key, "v")
+    assert {next(events).revision for events in watches} == {revision}
+    assert master.has_refused == (limit == 100)
+
+
+def test_streams_that_close_at_once_harm_no_other(client: Client, key: str) -> None:
+    master, events = share(client), client.watch(key)
+    channel = events._channel
+    for _ in range(300):
+        client.watch(key).close()
+    revision = client.put(key, "v")
+    assert next(events).revision == revision and events._channel is channel and master.is_usable
+
+
+@pytest.mark.parametrize("cause", ["certificate", "configuration", "sessions"])
+def test_a_replaced_connection_serves_its_streams_to_the_end(
+        cluster: Cluster, client: Client, key: str, cause: str,
+        monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_cluster, "MASTER_RETRY_SECONDS", 0)
+    old, events = share(client), client.watch(key)
+    channel = events._channel
+    assert client._config
+    if cause == "sessions":
+        old._opened = _master.SESSIONS_TOTAL_MAX - 1
+        client.export(key)
+    else:
+        certificate = client._config.certificates(old.node)[0]
+        os.utime(certificate if cause == "certificate" else cluster.config)
+    assert share(client) is not old
+    revision = client.put(key, "v")
+    assert next(events).revision == revision and events._channel is channel
+    events.close()
+    until(lambda: not running({old.channel._ssh.pid}))
+
+
+def test_only_an_idle_connection_closes(client: Client, key: str,
+                                        monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(_master, "MASTER_IDLE_SECONDS", 2)
+    client.count(key)
+    master = share(client)
+    with client.watch(key) as events:
+        assert events.poll(5) is None and master.is_usable
+    until(lambda: not running({master.channel._ssh.pid}))
+
+
+def test_a_cancelled_task_closes_its_session(cluster: Cluster, key: str) -> None:
+    async def main() -> None:
+        async with aio.Client(cluster.config, 20) as client, client.lock(key):
+            master = share(client)
+            waiter = asyncio.ensure_future(client.lock(key))
+            while not master._sessions:
+                await asyncio.sleep(0.01)
+            waiter.cancel()
+            await asyncio.wait([waiter])
+            assert not master._sessions and await client.count(key) == 1
+            assert await client.export(key)
+    asyncio.run(asyncio.wait_for(main(), PATIENCE))
+
+
+@pytest.mark.parametrize("end", ["client.close()", "os.kill(os.getpid(), signal.SIGKILL)"])
+def test_nothing_outlives_the_program(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory,
+                                      key: str, end: str) -> None:
+    folder = tmp_path_factory.mktemp("t")
+    with cluster.program(f"""
+        key = {key!r}{SHARED_WATCH}
+        print("shared")
+        sys.stdin.read()
+        {end}
+    """, TMPDIR=str(folder)) as program:
+        next_line(program)
+        its = ssh_children(program.pid)
+        assert len(its) == 2 and not os.listdir(folder)
+        assert program.communicate(timeout=PATIENCE)[1] == ""
+        until(lambda: not running(its))
+
+
+def test_an_unfinished_login_is_private_and_leaves_no_files(
+        cluster: Cluster, tmp_path_factory: pytest.TempPathFactory,
+        monkeypatch: pytest.MonkeyPatch) -> None:
+    folder = tmp_path_factory.mktemp("t")
+    monkeypatch.setattr(tempfile, "tempdir", str(folder))
+    with cluster.hung("n1"), Client(cluster.config, 20) as client:
+        for _ in range(2):
+            Request("export", ["none"]).open(client, "n1", 20, is_stream=True).close()
+        assert [path.stat().st_mode & 0o777 for path in folder.iterdir()] == [0o700]
+    assert not os.listdir(folder)
+
+
+@pytest.mark.parametrize("name", ["missing", "a %h", "long" * 30])
+def test_streams_need_no_temporary_directory(client: Client, tmp_path: Path, key: str, name: str,
+                                             monkeypatch: pytest.MonkeyPatch) -> None:
+    if name != "missing":
+        (tmp_path / name).mkdir()
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / name))
+    client.put(key, "v")
+    assert all(client.history(key).changes for _ in range(3))
+    assert not client._masters and not list(tmp_path.glob("*/*"))
+
+
+@pytest.mark.parametrize("library, patch", [("os", "getpid"), ("gevent.monkey", "patch_all"),
+                                            ("eventlet", "monkey_patch")])
+def test_a_child_has_its_own_connection(cluster: Cluster, key: str, library: str,
+                                        patch: str) -> None:
+    if not importlib.util.find_spec(library.split(".")[0]):
+        pytest.skip(f"{library} is not installed")
+    cluster.run(f"""
+        key, modules = {key!r}, set(sys.modules){SHARED_WATCH}
+        channel = events._channel
+        assert client.export(key)
+        assert {library != "os"} or set(sys.modules) == modules, set(sys.modules) - modules
+        if (child := os.fork()) == 0:
+            time.sleep(1)  # Lets the inherited green threads finish their current wait.
+            events.close()
+            assert not client._masters and all(client.export(key) for _ in range(5))
+            client.close()
+            os._exit(0)
+        assert os.waitpid(child, 0)[1] == 0
+        revision = client.put(key, "v")
+        assert next(events).revision == revision and events._channel is channel
+    """, first=f"import {library}; {library}.{patch}()", PYTHONWARNINGS="ignore")

@@ -26,6 +26,7 @@ from ._probe import (BANNER_SECONDS, DISTANT_SECONDS, NEXT_PROBE_SECONDS, PROBE_
                      SILENT_SECONDS, Probe)
 from ._process import EXITING, ProcessBound
 from ._session import Session
+from ._shared_gets import SharedGets
 from ._target import FilePath, find_target
 from ._waiting import FairSemaphore
 
@@ -35,8 +36,8 @@ if TYPE_CHECKING:
 # The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
-# The minimum time between two attempts to open an optional shared connection to a node.
-SHARING_RETRY_SECONDS = 10
+# The minimum time between two attempts to open the connection that streams to a node share.
+MASTER_RETRY_SECONDS = 10
 
 # The maximum number of concurrent calls with a dedicated connection. It keeps the process from
 # running out of file descriptors.
@@ -89,6 +90,7 @@ class BaseClient(ProcessBound):
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
         self._permits = FairSemaphore(OWN_CONNECTIONS_MAX)
+        self._shared_gets = SharedGets(self._permits)
         self._session = Session()
         self._failed: set[str] = set()
         self._dials = DialLimit()
@@ -192,7 +194,7 @@ class BaseClient(ProcessBound):
             self._first_node()
             channel: Channel
             if not self._config:
-                channel = SocketChannel(node, command, stdin or b"")
+                channel = SocketChannel(node, command, stdin)
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
                 master = self._master(self._config, node, options) if may_share else None
@@ -222,7 +224,7 @@ class BaseClient(ProcessBound):
         if node not in self._masters_due:
             self._masters_due[node] = now
         elif now >= self._masters_due[node]:
-            self._masters_due[node] = now + SHARING_RETRY_SECONDS
+            self._masters_due[node] = now + MASTER_RETRY_SECONDS
             with contextlib.suppress(OSError):
                 channel = MasterChannel(node, options, self._folder)
                 self._channels.add(channel)
@@ -232,7 +234,7 @@ class BaseClient(ProcessBound):
     def _link(self, lane: str, node: str) -> Link | None:
         """Returns the lane's link to `node`, or None if each call must open its own channel.
 
-        Local sockets use no links, because their channels are cheap and need no reader thread.
+        Local sockets have no lanes, because their channels are cheap and need no reader thread.
         """
         if self._is_local or EXITING.is_set():
             return None

@@ -118,11 +118,18 @@ class FairSemaphore:
     """A fair semaphore for threads and tasks. It takes no lock, so signal handlers may use it."""
 
     def __init__(self, permits: int) -> None:
+        self._permits = permits
         self._free = [None] * permits
         self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
 
     async def acquire(self, waiting: Waiting, seconds: float) -> bool:
         """Acquires a permit. Returns False if no permit becomes free within `seconds`."""
+        if not self._queue:
+            try:
+                self._free.pop()
+                return True
+            except IndexError:
+                pass
         wakeup = waiting.wakeup()
         self._queue[wakeup] = True
         try:
@@ -134,6 +141,9 @@ class FairSemaphore:
                 self.release()
             raise
         return not self._queue.pop(wakeup, False)
+
+    def taken(self) -> int:
+        return self._permits - len(self._free)
 
     def release(self) -> None:
         self._free.append(None)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import atexit
 import base64
+import binascii
 import bisect
 import codecs
 import collections
@@ -300,11 +301,15 @@ def field(item: Fields, name: str) -> bytes | None:
         text: str = item[name]
         return text.encode()
     encoded = item.get(f"{name}_base64")
-    return None if encoded is None else base64.b64decode(encoded)
+    return None if encoded is None else binascii.a2b_base64(encoded)
 
 
 def entry(item: Fields) -> Entry:
     """Converts an item of a response to an `Entry`."""
+    if "key" in item and "value" in item:
+        # Lists and views spend much of their time here, and this takes half as long.
+        fields = item["key"].encode(), item["value"].encode(), item["revision"]
+        return tuple.__new__(Entry, fields)
     return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
 
 
@@ -1205,9 +1210,12 @@ class Channel(ProcessBound):
         await waiting.ready(self.stream, seconds)
 
     def _take(self, data: bytes) -> None:
+        if b"\n" not in data:  # Searching is much faster than splitting.
+            self.partial += data
+            return
         *whole, rest = data.split(b"\n")
         if whole and self.partial:
-            whole[0] = bytes(self.partial) + whole[0]
+            whole[0] = b"".join([self.partial, whole[0]])
             self.partial.clear()
         self.partial += rest
         self.lines.extend(whole)
@@ -2799,16 +2807,19 @@ class Calls(Requests):
     def _open_batch(self) -> Channel:
         return self.client._open(self.client._first_node(), BATCH_COMMAND, None)
 
-    async def list(self, prefix: Text) -> Sequence[Fields]:
-        items: Sequence[Fields] = (await self.listing(prefix))["items"]
-        return items
-
-    async def listing(self, prefix: Text) -> Fields:
+    async def list(self, prefix: Text) -> List[Entry]:
         request = Request("list", [prefix])
         response = await self.call(request)
         # A long list on the batch connection stops early if its revision is compacted. A standalone
         # command does not depend on the history.
-        return await self.call(request, lane=None) if response["more"] else response
+        if response["more"]:
+            response = await self.call(request, lane=None)
+        # Each entry replaces its item, and reuses the memory. The number of objects then does not
+        # grow, so the garbage collector does not run.
+        items: List[Any] = response["items"]
+        for index, item in enumerate(items):
+            items[index] = entry(item)
+        return items
 
     async def count(self, prefix: Text) -> int:
         return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
@@ -4059,7 +4070,7 @@ class Client(BaseClient):
 
     def list(self, prefix: Text = "") -> List[Entry]:
         """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
-        return [entry(item) for item in run_blocking(self._calls.list(prefix))]
+        return run_blocking(self._calls.list(prefix))
 
     def count(self, prefix: Text = "") -> int:
         """Returns the number of keys that start with `prefix`."""

@@ -6,7 +6,7 @@ Requests normally travel as single lines over a shared `paxos batch` connection.
 from __future__ import annotations
 
 import json
-from typing import Sequence
+from typing import Any, List, Sequence
 
 from ._channel import Channel
 from ._errors import ConditionFailed, Deploying, Error
@@ -29,16 +29,19 @@ class Calls(Requests):
     def _open_batch(self) -> Channel:
         return self.client._open(self.client._first_node(), BATCH_COMMAND, None)
 
-    async def list(self, prefix: Text) -> Sequence[Fields]:
-        items: Sequence[Fields] = (await self.listing(prefix))["items"]
-        return items
-
-    async def listing(self, prefix: Text) -> Fields:
+    async def list(self, prefix: Text) -> List[Entry]:
         request = Request("list", [prefix])
         response = await self.call(request)
         # A long list on the batch connection stops early if its revision is compacted. A standalone
         # command does not depend on the history.
-        return await self.call(request, lane=None) if response["more"] else response
+        if response["more"]:
+            response = await self.call(request, lane=None)
+        # Each entry replaces its item, and reuses the memory. The number of objects then does not
+        # grow, so the garbage collector does not run.
+        items: List[Any] = response["items"]
+        for index, item in enumerate(items):
+            items[index] = entry(item)
+        return items
 
     async def count(self, prefix: Text) -> int:
         return int((await self.call(Request("list", [prefix], ["--count"])))["count"])

@@ -135,9 +135,12 @@ class Channel(ProcessBound):
         await waiting.ready(self.stream, seconds)
 
     def _take(self, data: bytes) -> None:
+        if b"\n" not in data:  # Searching is much faster than splitting.
+            self.partial += data
+            return
         *whole, rest = data.split(b"\n")
         if whole and self.partial:
-            whole[0] = bytes(self.partial) + whole[0]
+            whole[0] = b"".join([self.partial, whole[0]])
             self.partial.clear()
         self.partial += rest
         self.lines.extend(whole)

@@ -13,7 +13,7 @@ from ._cluster import BaseClient
 from ._errors import LocalError
 from ._lease import BaseLease, acquire_lock, close_client
 from ._register import BaseRegistration
-from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
+from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text
 from ._view import BaseView, Snapshot, ThreadViewReader
 from ._waiting import BLOCKING, Flag, T, run_blocking, run_callback, start_thread
 from ._watch import BaseWatch, EventCursor, LeaderCursor
@@ -42,7 +42,7 @@ class Client(BaseClient):
 
     def list(self, prefix: Text = "") -> List[Entry]:
         """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
-        return [entry(item) for item in run_blocking(self._calls.list(prefix))]
+        return run_blocking(self._calls.list(prefix))
 
     def count(self, prefix: Text = "") -> int:
         """Returns the number of keys that start with `prefix`."""

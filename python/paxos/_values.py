@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import binascii
 import json
 import shlex
 from typing import Any, Dict, Iterable, Iterator, List, NamedTuple, Optional, Union
@@ -100,11 +101,15 @@ def field(item: Fields, name: str) -> bytes | None:
         text: str = item[name]
         return text.encode()
     encoded = item.get(f"{name}_base64")
-    return None if encoded is None else base64.b64decode(encoded)
+    return None if encoded is None else binascii.a2b_base64(encoded)
 
 
 def entry(item: Fields) -> Entry:
     """Converts an item of a response to an `Entry`."""
+    if "key" in item and "value" in item:
+        # Lists and views spend much of their time here, and this takes half as long.
+        fields = item["key"].encode(), item["value"].encode(), item["revision"]
+        return tuple.__new__(Entry, fields)
     return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
 
 

@@ -18,7 +18,7 @@ from ._calls import Calls
 from ._cluster import BaseClient
 from ._lease import BaseLease, acquire_lock, close_client
 from ._register import BaseRegistration
-from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, entry
+from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text
 from ._view import BaseView, Snapshot, ViewReader
 from ._waiting import Flag, T, Waiting, Wakeup
 from ._watch import BaseWatch, EventCursor, LeaderCursor
@@ -144,7 +144,7 @@ class Client(BaseClient):
 
     async def list(self, prefix: Text = "") -> List[Entry]:
         """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
-        return [entry(item) for item in await self._calls.list(prefix)]
+        return await self._calls.list(prefix)
 
     async def count(self, prefix: Text = "") -> int:
         """Returns the number of keys that start with `prefix`."""

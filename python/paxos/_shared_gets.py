@@ -24,8 +24,9 @@ SHARING_CALLS_MIN = 8
 SHARING_IDLE_SECONDS = 1
 # A sidecar has little memory for the unread output of batches.
 SHARED_VALUE_BYTES_MAX = 16 << 10
-# The minimum time between two attempts to open the connection.
-SHARING_PAUSE_SECONDS = 2
+# The minimum time between two attempts to open the connection. A connection that has closed
+# because it was idle can be replaced at once.
+SHARING_PAUSE_SECONDS = SHARING_IDLE_SECONDS
 
 
 class SharedGets:

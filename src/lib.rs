@@ -9,18 +9,18 @@
 //!
 //! # Crates
 //!
-//! This package holds the two programs, the tests and the benchmarks. The code is in four library
+//! This package holds the two programs, the tests and the benchmarks. The code is in six library
 //! crates, each in a folder of `src/`. A crate depends only on those to its left:
 //!
 //! ```text
-//! protocol ◀── client ◀── server ◀── controller ◀── paxos-ssh (this package)
+//! core ◀── interface ◀── client ◀── server ◀── controller ◀── cli ◀── paxos-ssh (this package)
 //! ```
 //!
-//! The root of each crate imports the modules of the crates that it depends on, so a path such as
-//! `crate::wire` means the same everywhere. The table in `tests/tidy/main.rs` says which module may
-//! import which, and that test enforces it.
+//! The table in `tests/tidy/main.rs` says which module may import which, and that test enforces it.
 //!
-//! ## `src/protocol`
+//! ## `src/core`
+//!
+//! This crate performs no I/O.
 //!
 //! 1. `paxos`: the consensus protocol. Start with `ballot`, `quorum` and `message`, then read the
 //!    three roles (`acceptor`, `proposer`, `learner`), `election`, and finally `replica`, which
@@ -28,20 +28,25 @@
 //! 2. `gossip`: spreads the status of non-voting nodes through the cluster, for monitoring only.
 //! 3. `store`: client requests and the replicated state machine, which holds keys with revisions
 //!    and the sessions that deduplicate retried commands.
-//! 4. `wire`: encodes and decodes frames, messages, log records and commands, and parses the
-//!    command-line arguments of client requests.
-//! 5. `transport`: SSH identities and certificates, the SSH server, and outgoing connections.
-//! 6. `recipes`: operations that take several requests, such as watches and locks. Clients, nodes
+//! 4. `codec`: the rules of every binary format, and the encoding of the commands in the log.
+//! 5. `planted`: deliberate bugs that the simulator must find. The binaries never contain them.
+//!
+//! ## `src/interface`
+//!
+//! This crate has what both clients and servers need in order to talk to each other.
+//!
+//! 1. `wire`: the frames between clients and nodes, and the errors that they carry.
+//! 2. `command`: parses the command lines of `paxos`, and formats their results.
+//! 3. `recipes`: operations that take several requests, such as watches and locks. Clients, nodes
 //!    and sidecars all run them.
+//! 4. `transport`: outgoing SSH connections, keys and certificates.
 //!
 //! The remaining modules of this crate support the others:
 //!
 //! * `advice`: the hints in messages, and the commands that the hints suggest.
 //! * `files`: reads files that users write.
+//! * `log`: the macros that write log lines.
 //! * `names`: host name resolution.
-//! * `planted`: deliberate bugs that the simulator must find. The binaries never contain them.
-//! * `telemetry`: metrics, the watchdog, and the macros that write log lines.
-//! * `tenants`: shares the resource pools of a node or a sidecar among its users.
 //!
 //! ## `src/client`
 //!
@@ -49,45 +54,54 @@
 //!
 //! ## `src/server`
 //!
-//! 1. `disk`: the write-ahead log, crash recovery and snapshots. It also has simulated disks for
+//! 1. `formats`: the encodings of the messages between nodes, and of the records on disk.
+//! 2. `network`: the SSH server, and the connections between nodes.
+//! 3. `disk`: the write-ahead log, crash recovery and snapshots. It also has simulated disks for
 //!    tests, which lose or tear unsynced writes.
-//! 2. `config`: the settings that an operator can change, and where each value comes from.
-//! 3. `node`: the driver, which feeds events to the protocol and performs the I/O that the protocol
+//! 4. `config`: the settings that an operator can change, and where each value comes from.
+//! 5. `node`: the driver, which feeds events to the protocol and performs the I/O that the protocol
 //!    requests. One thread owns all state.
-//! 4. `api`: the interfaces that a node offers to clients: `ssh node paxos get k`, batches, the
+//! 6. `api`: the interfaces that a node offers to clients: `ssh node paxos get k`, batches, the
 //!    local socket, and health and metrics over HTTP. `top` renders the live view of the cluster.
-//! 5. `sidecar`: a process that runs next to an application and connects it to the cluster. `etcd`
+//! 7. `sidecar`: a process that runs next to an application and connects it to the cluster. `etcd`
 //!    has the messages of etcd's API, which the sidecar serves.
-//! 6. `daemon`: runs a node or a sidecar as a process. `logging` sets up its log.
+//! 8. `daemon`: runs a node or a sidecar as a process. `logging` sets up its log.
+//!
+//! Two modules support the others. `telemetry` has the metrics and the watchdog, and `tenants`
+//! shares the resources of a node or a sidecar among its users.
 //!
 //! ## `src/controller`
 //!
-//! 1. The `controller` deploys the nodes of an inventory. It creates keys, makes a plan, and runs
-//!    the plan's steps. Its own `lib.rs` describes its layers.
-//! 2. `cli`: command-line parsing, output and exit codes, for both `paxos` and `paxos-ctl`.
-//!    `ctrl_c` makes an interrupted process exit in the way that a shell expects.
+//! The `controller` deploys the nodes of an inventory. It creates keys, makes a plan, and runs the
+//! plan's steps. Its own `lib.rs` describes its layers. `ctrl_c` makes an interrupted process exit
+//! in the way that a shell expects.
 //!
-//! This crate is optimised for size, and the others for speed. Rust compiles generic and async code
-//! in the crate that calls it, so this crate must start the request path through functions that are
-//! neither, such as `daemon::run`. Only the local loops of `paxos batch` and `paxos-ctl bench` run
-//! here for each request, and `scripts/instructions` counts them.
+//! ## `src/cli`
+//!
+//! The crate `cli` has the command-line parsing, output and exit codes of both programs: `paxos` is
+//! in the folder of that name, and `paxos-ctl` in `ctl`.
+//!
+//! The last two crates are optimised for size, and the others for speed. Rust compiles generic and
+//! async code in the crate that calls it, so `cli` must start the request path through functions
+//! that are neither, such as `daemon::run`. Only the local loops of `paxos batch` and `paxos-ctl
+//! bench` run in these crates for each request, and `scripts/instructions` counts them.
 //!
 //! ## This package
 //!
 //! * `bin`: the two programs, which only choose the allocator and call `cli`.
 //! * `client`: another name for the crate `paxos-ssh-client`.
 //!
-//! Tests, benchmarks and fuzzers import the four crates by name. Each crate has a module `internal`
-//! with helpers that only they use.
+//! Tests, benchmarks and fuzzers import the crates by name. The modules called `internal` have
+//! helpers that only they use.
 //!
 //! `docs/internals/architecture.md` follows a write through these modules, and explains how to add
 //! a client command.
 //!
 //! # Design rules
 //!
-//! * Code in `paxos`, `gossip` and `store` never reads a clock, uses unseeded randomness,
-//!   accesses a file or socket, starts a thread, blocks, or iterates over a hash map. The same
-//!   input gives the same output in production, in the simulator and in the model checker.
+//! * The crate `core` never reads a clock, uses unseeded randomness, accesses a file or socket,
+//!   starts a thread, blocks, or iterates over a hash map. The same input gives the same output in
+//!   production, in the simulator and in the model checker.
 //! * The protocol's roles never call each other. They communicate only through messages.
 //! * A promise or a vote cannot be sent before its log record is durable. These messages have their
 //!   own type, `paxos::message::Pledge`, which cannot be queued for immediate sending.
@@ -99,10 +113,11 @@
 //!   it cannot cast votes that contradict the votes it has forgotten.
 //! * Assertions stay enabled in release builds, and never check input from a peer. Invalid input is
 //!   rejected, counted and reported.
-//! * Every message and log record is encoded in `wire`, with a version number. `store` defines
-//!   the layout of its rows, and `disk` defines the files that contain records and rows.
-//! * Only `transport` knows that the network uses SSH. Higher layers never inspect keys,
-//!   certificates or addresses to identify a client or a peer.
+//! * Every message and log record is encoded with a version number, by the rules of `codec`.
+//!   `store` defines the layout of its rows, and `disk` defines the files that contain records and
+//!   rows.
+//! * Only `transport` and `network` know that connections use SSH. Higher layers never inspect
+//!   keys, certificates or addresses to identify a client or a peer.
 //! * Safety does not depend on the transport, which may drop, duplicate and reorder messages.
 //! * A client never gets a "not the leader" error. A node forwards the request, or holds it until
 //!   its deadline.

@@ -9,10 +9,8 @@
 //!   `refusal`. `logins` adds Unix accounts and external CAs. `delegation` lets a sidecar act for
 //!   its users. `diagnosis` explains why a key would be accepted or rejected. `revoked_names`
 //!   decides which certificates the revocation of a name covers.
-//! * Rotation: `keyring` reloads the files, and `last_valid` skips certificates that are not yet
-//!   valid. `succession` verifies the bundles in the replicated log, and `live` verifies open
-//!   connections again after a change. `revocations` ensures that revocations only grow, and
-//!   `digests` shows whether two nodes admit the same users.
+//! * Rotation: `live` verifies open connections again after a change, and `revocations` ensures
+//!   that revocations only grow. A node reloads its files in the server's `network::keyring`.
 
 pub mod bundle;
 pub mod ca_key;

@@ -2,6 +2,9 @@
 //! They are loaded at startup, and reloaded when `paxos-ctl` delivers new files to the keys
 //! directory or a newer bundle arrives in the replicated log.
 //!
+//! `last_valid` skips certificates that are not yet valid, `succession` verifies the bundles in the
+//! log, and `digests` shows whether two nodes admit the same users.
+//!
 //! There are two rules:
 //!
 //! * **A reload is all or nothing.** If any file is damaged, missing or not signed by the root key,

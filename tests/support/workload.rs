@@ -261,9 +261,12 @@ pub fn stored_under(
     let mut all = BTreeMap::new();
     let mut after = None;
     loop {
-        let mut scan = Scan::default();
-        scan.prefix = Bytes::from_static(prefix.as_bytes());
-        (scan.after, scan.limit) = (after.take(), Some(PAGE_KEYS));
+        let scan = Scan {
+            prefix: Bytes::from_static(prefix.as_bytes()),
+            after: after.take(),
+            limit: Some(PAGE_KEYS),
+            ..Scan::default()
+        };
         let list = Request::List(scan).into();
         let page = match runtime.block_on(client.submit(list, WAIT_TIMEOUT)) {
             Ok(Response::Listed(page)) => page,

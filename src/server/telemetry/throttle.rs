@@ -23,6 +23,7 @@ struct Budget {
 }
 
 impl Throttle {
+    #[expect(clippy::new_without_default, reason = "only a static is ever created")]
     pub const fn new() -> Throttle {
         Throttle(Mutex::new(Budget { full_at: None, suppressed: 0 }))
     }

@@ -20,7 +20,7 @@ use paxos_ssh_core::store::usage::{Usage, UsagePart};
 use paxos_ssh_core::store::view::KeyValue;
 use paxos_ssh_interface::command::words::request::TIMEOUT_MAX;
 use paxos_ssh_interface::wire::client_request::ClientRequest;
-use paxos_ssh_interface::wire::error::{Code, Failure, Reason};
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_interface::wire::rpc::{Credit, RequestFrame};
 use std::sync::Arc;
 use std::time::Duration;

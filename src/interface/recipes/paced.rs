@@ -1,5 +1,5 @@
-//! Slows down a command that makes several writes, so that a rate limit does not make it fail
-//! halfway.
+//! Sets the pace of a command that makes several writes. It keeps a few of them in flight, and slows
+//! down so that a rate limit does not make the command fail halfway.
 //!
 //! A node admits a write first, and then deducts its cost from the user's rate limit budget. A
 //! large transaction can therefore make the budget negative. The user's next write must wait until
@@ -8,11 +8,16 @@
 
 use super::{KvClient, PendingResponse, pause};
 use crate::wire::client_request::Request;
-use crate::wire::error::Failure;
+use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
+
+/// The most requests that one command has in flight. More would not make it faster.
+const IN_FLIGHT_MAX: usize = 8;
 
 /// How long a rate-limited write is retried. This is enough time for the budget to refill after the
 /// largest possible request, even with a limit as low as one write per second or 100 bytes per
@@ -37,6 +42,38 @@ pub struct Paced<'a> {
 impl<'a> Paced<'a> {
     pub fn new(cluster: &'a dyn KvClient) -> Paced<'a> {
         Paced { cluster, is_throttled: AtomicBool::new(false) }
+    }
+
+    /// Runs independent steps, several at a time, and passes the result of each successful step to
+    /// `succeeded`.
+    ///
+    /// After a failure, no further step starts, but those in flight are awaited, so that the caller
+    /// learns of every write. An unknown outcome is returned in preference to other failures.
+    pub async fn run_all<T>(
+        &self,
+        mut steps: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>,
+        mut succeeded: impl FnMut(T),
+    ) -> Result<(), Failure> {
+        let mut in_flight = FuturesOrdered::new();
+        let mut failed: Option<Failure> = None;
+        // The window grows with each success, so that a low rate limit is noticed before many
+        // writes are waiting for it.
+        let mut window: usize = 1;
+        loop {
+            if failed.is_none() {
+                in_flight.extend(steps.by_ref().take(window.saturating_sub(in_flight.len())));
+            }
+            match in_flight.next().await {
+                Some(Ok(result)) => succeeded(result),
+                Some(Err(failure)) if failed.is_none() || failure.code == Code::UnknownOutcome => {
+                    failed = Some(failure);
+                }
+                Some(Err(_)) => {}
+                None => return failed.map_or(Ok(()), Err),
+            }
+            let is_throttled = self.is_throttled.load(Relaxed);
+            window = if is_throttled { 1 } else { IN_FLIGHT_MAX.min(window + 1) };
+        }
     }
 }
 
@@ -86,5 +123,49 @@ impl KvClient for Paced<'_> {
 
     fn wait_for_holder(&self) -> BoxFuture<'_, ()> {
         self.cluster.wait_for_holder()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    struct Unused;
+
+    impl KvClient for Unused {
+        fn send(&self, _: Request, _: Duration) -> PendingResponse<'_> {
+            unreachable!("the steps of this test send nothing")
+        }
+
+        fn timeout(&self) -> Duration {
+            Duration::ZERO
+        }
+    }
+
+    #[tokio::test]
+    async fn every_started_step_is_reported_whichever_one_fails() {
+        for refused in 0..30 {
+            let started = Cell::new(0);
+            let step = async |number| {
+                started.set(started.get() + 1);
+                tokio::task::yield_now().await;
+                let code = match number {
+                    _ if number == refused => Code::Busy,
+                    _ if number == refused + 3 => Code::UnknownOutcome,
+                    _ => return Ok(()),
+                };
+                Err(Failure::new(code, "failed", "retry"))
+            };
+            let mut succeeded = 0;
+            let steps = (0..100).map(&step);
+            let result = Paced::new(&Unused).run_all(steps, |()| succeeded += 1).await;
+            let started = started.get();
+            assert_eq!(started, refused + IN_FLIGHT_MAX.min(refused + 1));
+            let (code, failed) =
+                if started > refused + 3 { (Code::UnknownOutcome, 2) } else { (Code::Busy, 1) };
+            assert_eq!(result.unwrap_err().code, code);
+            assert_eq!(succeeded, started - failed);
+        }
     }
 }

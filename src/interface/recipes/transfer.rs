@@ -199,16 +199,16 @@ impl Import {
     }
 
     /// Splits the keys into groups that each fit in one transaction.
-    fn batches(&self) -> impl Iterator<Item = Vec<(&Bytes, &Bytes)>> {
+    fn batches(&self) -> impl Iterator<Item = Batch> {
         let mut keys = self.keys.iter().peekable();
         std::iter::from_fn(move || {
             let mut batch = Vec::new();
             let mut bytes = 0;
-            while let Some(next) = keys.next_if(|(key, value)| {
+            while let Some((key, value)) = keys.next_if(|(key, value)| {
                 bytes += key.len() + value.len();
                 batch.is_empty() || (bytes <= BATCH_BYTES && batch.len() < TXN_OPERATIONS_MAX)
             }) {
-                batch.push(next);
+                batch.push((key.clone(), value.clone()));
             }
             (!batch.is_empty()).then_some(batch)
         })
@@ -217,25 +217,18 @@ impl Import {
     /// Checks the write permission for all keys, then writes them.
     pub async fn write(&self, cluster: &dyn KvClient) -> Result<CommandResult, Failure> {
         let cluster = &Paced::new(cluster);
-        let put = |key: &Bytes, value| Op::Put {
-            key: key.clone(),
-            value: Some(value),
-            lease: Attach::None,
-            previous: false,
-        };
-        for batch in self.batches() {
-            let puts = batch.iter().map(|(key, _)| put(key, Bytes::new())).collect();
-            let tried = txn(cluster, Txn::permission_check(batch[0].0.clone(), puts)).await;
-            tried.map_err(|failure| self.stopped(0, failure))?;
-        }
+        let checks = self.batches().map(|batch| check_permissions(cluster, batch));
+        let checked = cluster.run_all(checks, drop).await;
+        checked.map_err(|failure| self.stopped(0, failure))?;
         let mut written = 0;
         let mut revision = None;
-        for batch in self.batches() {
-            let puts = batch.iter().map(|(key, value)| put(key, (*value).clone())).collect();
-            let result = txn(cluster, Txn::of(puts)).await;
-            revision = Some(result.map_err(|failure| self.stopped(written, failure))?.revision);
-            written += batch.len() as u64;
-        }
+        let writes = self.batches().map(|batch| write_batch(cluster, batch));
+        let count = |(keys, at): (u64, u64)| {
+            written += keys;
+            revision = revision.max(Some(at));
+        };
+        let result = cluster.run_all(writes, count).await;
+        result.map_err(|failure| self.stopped(written, failure))?;
         let mut line = format!("imported {written}");
         line.extend(revision.map(|revision| format!(", revision {revision}")));
         if self.skipped > 0 {
@@ -251,7 +244,7 @@ impl Import {
             format!("{} ({written} of {} keys written)", failure.message, self.keys.len());
         let hint = "run the same import again; it is safe to repeat".to_owned();
         match failure.code {
-            // `NoQuorum` and `Busy` would tell the caller that nothing was changed. But earlier
+            // `NoQuorum` and `Busy` would tell the caller that nothing was changed. But other
             // transactions of this import have written keys, so report `UnknownOutcome` instead.
             Code::NoQuorum | Code::Busy if written > 0 => {
                 Failure::new(Code::UnknownOutcome, message, hint)
@@ -260,6 +253,26 @@ impl Import {
             _ => Failure { message, ..failure },
         }
     }
+}
+
+/// The keys and values of one transaction.
+type Batch = Vec<(Bytes, Bytes)>;
+
+fn put(key: Bytes, value: Bytes) -> Op {
+    Op::Put { key, value: Some(value), lease: Attach::None, previous: false }
+}
+
+async fn check_permissions(cluster: &dyn KvClient, batch: Batch) -> Result<(), Failure> {
+    let first = batch[0].0.clone();
+    let puts = batch.into_iter().map(|(key, _)| put(key, Bytes::new())).collect();
+    txn(cluster, Txn::permission_check(first, puts)).await.map(drop)
+}
+
+/// Returns the number of keys written, and their revision.
+async fn write_batch(cluster: &dyn KvClient, batch: Batch) -> Result<(u64, u64), Failure> {
+    let keys = batch.len() as u64;
+    let puts = batch.into_iter().map(|(key, value)| put(key, value)).collect();
+    Ok((keys, txn(cluster, Txn::of(puts)).await?.revision))
 }
 
 #[cfg(test)]

@@ -85,9 +85,8 @@ pub(super) async fn run(
     }
     // Several transactions are not atomic, so check all permissions before the first write.
     if parts.len() > 1 {
-        for part in &parts {
-            check_permissions(cluster, part).await?;
-        }
+        let checks: Vec<_> = parts.iter().map(|part| check_permissions(cluster, part)).collect();
+        cluster.run_all(checks.into_iter(), drop).await?;
     }
     if let Some(path) = &plan.save {
         // Save the values that the undo will restore. Also include the keys that already have those
@@ -98,10 +97,16 @@ pub(super) async fn run(
         console.save(path, export_lines(&wanted.collect::<Vec<_>>())).await?;
     }
     let total = parts.iter().map(|part| part.0.len()).sum();
-    for part in parts {
-        let written = write(cluster, part, plan.skips_changed, &mut tally).await;
-        written.map_err(|failure| stopped(failure, tally.written(), total))?;
-    }
+    let writes = parts.into_iter().map(|part| write(cluster, part, plan.skips_changed));
+    let count = |written: Written| {
+        tally.changed += written.skipped;
+        if written.revision.is_some() {
+            tally.add(&written.part);
+            tally.revision = tally.revision.max(written.revision);
+        }
+    };
+    let result = cluster.run_all(writes, count).await;
+    result.map_err(|failure| stopped(failure, tally.written(), total))?;
     Ok(shown(plan, &undo, &tally, false))
 }
 
@@ -168,28 +173,36 @@ async fn check_permissions(cluster: &dyn KvClient, part: &Part) -> Result<(), Fa
     txn(cluster, Txn::permission_check(part.0[0].0.clone(), writes)).await.map(drop)
 }
 
+/// The result of writing one part.
+struct Written {
+    /// The steps that were written.
+    part: Part,
+    /// The number of keys that were left out because they have changed again.
+    skipped: u64,
+    /// The revision of the transaction, or `None` if every key was left out.
+    revision: Option<u64>,
+}
+
 /// Writes one part. With `skips_changed`, retries without the keys that were modified concurrently.
 /// The loop terminates because each retry has fewer keys.
 async fn write(
     cluster: &dyn KvClient,
     mut part: Part,
     skips_changed: bool,
-    tally: &mut Tally,
-) -> Result<(), Failure> {
+) -> Result<Written, Failure> {
+    let mut skipped = 0;
     while !part.0.is_empty() {
         let result = txn(cluster, part.txn()).await?;
         if result.succeeded {
-            tally.add(&part);
-            tally.revision = Some(result.revision);
-            break;
+            return Ok(Written { part, skipped, revision: Some(result.revision) });
         }
         let changed = part.remove_changed(&result.results.unwrap_or_default());
         if changed.is_empty() || !skips_changed {
             return Err(conflict(&changed));
         }
-        tally.changed += changed.len() as u64;
+        skipped += changed.len() as u64;
     }
-    Ok(())
+    Ok(Written { part, skipped, revision: None })
 }
 
 fn conflict(changed: &[Bytes]) -> Failure {

@@ -11,7 +11,8 @@ use super::node::Backend;
 use super::refusals::{RequestSummary, refused};
 use crate::node::state::events::RequestError;
 use paxos_ssh_core::store::outcome::Outcome;
-use paxos_ssh_core::store::request::{Effect, Response};
+use paxos_ssh_core::store::request::{Effect, Request, Response};
+use paxos_ssh_core::store::txn::Txn;
 use paxos_ssh_interface::command::show::answer::not_found;
 use paxos_ssh_interface::command::words::data;
 use paxos_ssh_interface::wire::client_request::ClientRequest;
@@ -52,10 +53,17 @@ impl<B: Backend> Executor<B> {
     pub(super) fn submit(
         &self,
         access: &Access,
-        ClientRequest { request, request_id, sent_after }: ClientRequest,
+        ClientRequest { mut request, mut request_id, sent_after }: ClientRequest,
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) {
+        // A permission check has passed by now. Without its writes, it does not need the log.
+        if let Request::Txn { txn, .. } = &request
+            && txn.is_permission_check()
+        {
+            request = Request::txn(Txn { compares: txn.compares.clone(), ..Txn::default() });
+            request_id = None;
+        }
         let node = self.backend();
         let client = access.caller();
         let subject = RequestSummary::of(&request);

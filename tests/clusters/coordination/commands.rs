@@ -190,6 +190,25 @@ fn a_prefix_can_be_imported_from_an_export_or_a_backup() {
     }
 }
 
+#[test]
+fn an_import_checks_its_permissions_without_writing_to_the_log() {
+    const TRANSACTIONS: u64 = 40;
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let applied = || {
+        let status = sh(&cluster, "paxos status --json").json();
+        status["members"][0]["applied_slot"].as_u64().unwrap()
+    };
+    let before = applied();
+    let keys = TRANSACTIONS * 128;
+    let script = format!(r#"seq -f '{{"key":"k/%g","value":"v"}}' {keys} | paxos import"#);
+    sh(&cluster, &script).expect(0);
+    wait_for_key_count(&cluster, "k/", keys as usize);
+    // A few more slots may hold the client's session and the node's own commands.
+    let slots = applied() - before;
+    assert!(slots < TRANSACTIONS + 10, "{slots} slots");
+}
+
 fn a_value_may_be_as_large_as_the_limit(cluster: &Cluster, node: &str) {
     const VALUE_BYTES_MAX: usize = 3 << 19;
     let large = vec![0xFF; VALUE_BYTES_MAX];

@@ -1,6 +1,6 @@
 //! Checks that the crate `core` and the simulator have no dependency that could make them
-//! nondeterministic, so that a seed always reproduces the same run. `src/core/.clippy.toml` bans the
-//! nondeterministic parts of the standard library.
+//! nondeterministic, so that a seed always reproduces the same run. `src/core/.clippy.toml` bans
+//! the nondeterministic parts of the standard library.
 
 use crate::project::project_files;
 use crate::source::Source;

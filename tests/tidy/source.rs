@@ -53,8 +53,9 @@ impl Mention {
 }
 
 /// Converts a path within a crate to a path that starts with a top-level module of
-/// `ALLOWED_IMPORTS`, and so is unique across crates. A crate that has a row in that table counts as
-/// a top-level module itself, so its name is prepended, except to the modules in `HAVE_OWN_ROWS`.
+/// `ALLOWED_IMPORTS`, and so is unique across crates. A crate that has a row in that table counts
+/// as a top-level module itself, so its name is prepended, except to the modules in
+/// `HAVE_OWN_ROWS`.
 fn module_in(crate_folder: &str, path: &[String]) -> Vec<String> {
     const HAVE_OWN_ROWS: &[&str] = &["ctrl_c", "internal"];
     let is_one_module = ALLOWED_IMPORTS.iter().any(|(row, _)| *row == crate_folder);

@@ -2,8 +2,9 @@
 //! host.
 //!
 //! The agent first sends a [`Hello`], and then sends one [`Answer`] for each [`Call`], in order.
-//! Messages are framed by [`paxos_ssh_interface::wire::agent_frame`]. The controller rejects an agent with a
-//! different protocol version. That is rare, because both sides are usually the same build.
+//! Messages are framed by [`paxos_ssh_interface::wire::agent_frame`]. The controller rejects an
+//! agent with a different protocol version. That is rare, because both sides are usually the same
+//! build.
 
 use super::found::PortHolder;
 use super::lock::{Busy, LockOwner};

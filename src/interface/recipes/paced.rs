@@ -1,5 +1,5 @@
-//! Sets the pace of a command that makes several writes. It keeps a few of them in flight, and slows
-//! down so that a rate limit does not make the command fail halfway.
+//! Sets the pace of a command that makes several writes. It keeps a few of them in flight, and
+//! slows down so that a rate limit does not make the command fail halfway.
 //!
 //! A node admits a write first, and then deducts its cost from the user's rate limit budget. A
 //! large transaction can therefore make the budget negative. The user's next write must wait until

@@ -1,6 +1,6 @@
 //! The file for an unsafe recovery, which forces a new configuration after a permanent loss of
-//! quorum; see [`paxos_ssh_core::paxos::members::unsafe_recovery`]. `paxos-ctl` writes the file for one
-//! surviving node. That node applies it, and the cluster continues from that node's log.
+//! quorum; see [`paxos_ssh_core::paxos::members::unsafe_recovery`]. `paxos-ctl` writes the file for
+//! one surviving node. That node applies it, and the cluster continues from that node's log.
 //!
 //! The file is YAML so that operators can read it. Votes are stored as base64-encoded log records.
 

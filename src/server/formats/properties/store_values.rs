@@ -152,7 +152,7 @@ impl Generate for Code {
         let all: Vec<&str> = codes.map(Code::exact_name).collect();
         let name = source.pick(&all);
         source.record::<Code>(name, &all);
-        Code::from_exact_name(name).unwrap()
+        Code::from_exact_name(name).expect("every code has an exact name")
     }
 }
 

@@ -11,8 +11,8 @@
 //!
 //! Verification runs on the node's main thread, including during log replay at startup. It does no
 //! I/O and never waits, and each signature takes a few hundred microseconds. Valid bundles are
-//! passed to the [`Keyring`](crate::network::keyring::Keyring), which saves and activates them on another
-//! thread.
+//! passed to the [`Keyring`](crate::network::keyring::Keyring), which saves and activates them on
+//! another thread.
 //!
 //! A correctly signed bundle is still refused if it and the active bundle have diverged. Only
 //! `paxos-ctl` can merge them, so the node keeps the refused bundle for it to read.

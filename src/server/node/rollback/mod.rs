@@ -1,7 +1,8 @@
 //! The node's defences against a log that was rolled back to an older state.
 //!
-//! [`paxos_ssh_core::paxos::rollback`] keeps such a log from voting whenever the rollback can be detected or
-//! suspected. `identity` supplies the suspicion: it recognises a copied log and a reboot.
+//! [`paxos_ssh_core::paxos::rollback`] keeps such a log from voting whenever the rollback can be
+//! detected or suspected. `identity` supplies the suspicion: it recognises a copied log and a
+//! reboot.
 //!
 //! Some rollbacks look exactly like an ordinary restart. Two *histories* may then arise, in which
 //! the same slots hold different chosen entries. `comparison` finds that out when the nodes of the

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 macro_rules! resources {
     ($($variant:ident $name:literal $of_node:literal $of_sidecar:literal,)*) => {
         /// A resource pool or other limit that a tenant can exhaust. See
-        /// `docs/reference/tenant-limits.md` for details.
+        /// `docs/repair/tenants.md` for details.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Resource { $($variant),* }
 

@@ -40,6 +40,31 @@ fn the_root_key_alone_restores_trust_after_a_copy_was_lost_during_a_rotation() {
 }
 
 #[test]
+fn a_sidecar_gets_back_the_certificate_that_another_copy_replaced() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    let group = "paxos_sidecars: {hosts: {node1: {paxos_sidecar_rights: write}}}\n";
+    cluster.edit_inventory(|text| text + group);
+    cluster.deploy().expect(0);
+    let socket = cluster.directory("sidecar@node1").join("paxos.sock");
+    for undo in ["repair", "rollback"] {
+        // Only a copy that has the new CA's key can roll back.
+        if undo == "rollback" {
+            cluster.keys(&["rotate", "--ca", "operator", "--until", "learned"]).expect(0);
+        }
+        sh(&cluster, "cp -a keys backup").expect(0);
+        cluster.keys(&["rotate", "--ca", "operator", "--until", "switched"]).expect(0);
+        // The backup's record says that the sidecar still has the certificate from the old CA.
+        sh(&cluster, "rm -r keys && mv backup keys").expect(0);
+        cluster.keys(&[undo, "--yes"]).expect(0);
+        let installed = fs::read_to_string(socket.with_file_name("key-cert.pub")).unwrap();
+        let local = fs::read_to_string(cluster.path("keys/people/sidecar@node1-cert.pub")).unwrap();
+        assert_eq!(installed.trim(), local.trim(), "after the {undo}");
+        sh(&cluster, &format!("paxos --socket {socket:?} put k v --timeout 30s")).expect(0);
+    }
+}
+
+#[test]
 fn a_node_that_follows_a_retired_root_key_is_repaired_and_its_revocations_are_kept() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();

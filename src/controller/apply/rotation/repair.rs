@@ -154,6 +154,9 @@ impl KeyManager<'_> {
         on_step: StepCallback<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
         let _exclusive = ClusterLock::leaving_out(self.cluster, REPAIR, self.left_out)?;
+        if !repair.trust.dropped.is_empty() {
+            super::sidecars::forget_deliveries(self.cluster, issuer.keys())?;
+        }
         on_step(&format!("sign trust bundle {}", repair.trust.epoch()))?;
         let signed = issuer.begin_repair(&repair.trust)?;
         on_step(&Step::from(CaAction::Certify).to_string())?;

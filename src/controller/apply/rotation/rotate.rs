@@ -257,6 +257,9 @@ impl KeyManager<'_> {
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         issuer.merge()?;
+        if role == CaRole::Operator {
+            sidecars::forget_deliveries(self.cluster, issuer.keys())?;
+        }
         self.continue_rotation(&mut issuer, role, Goal::Undone, false, on_step)
     }
 

@@ -291,6 +291,16 @@ pub(super) fn adopt_permissions(
     unchecked
 }
 
+/// Makes the next [`deliver`] contact every sidecar. Call this before dropping a CA that another
+/// copy of the keys directory may have used for the sidecars, which our records would not show.
+pub(super) fn forget_deliveries(cluster: &Cluster, keys: &ClusterKeys) -> Result<(), Failure> {
+    // Read errors are ignored here, because `deliver` reports them.
+    for (mut sidecar, _) in certified(cluster, keys, &mut Vec::new()) {
+        sidecar.save(cluster, keys, |record| record.delivered = None)?;
+    }
+    Ok(())
+}
+
 /// Delivers the newest certificate and known_hosts to each outdated sidecar that is not in
 /// `left_out`, and waits for it to reload. Returns the failures.
 pub(crate) fn deliver(

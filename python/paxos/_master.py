@@ -11,6 +11,7 @@ import os
 import re
 import socket
 import struct
+import subprocess
 import tempfile
 import time
 from typing import NamedTuple, Sequence
@@ -18,7 +19,7 @@ from typing import NamedTuple, Sequence
 from ._channel import ERROR_BYTES, READ_BYTES, SEND_FLAGS, Channel, SshChannel, socket_pair
 from ._errors import LocalError
 from ._link import BATCH_COMMAND, Link
-from ._process import FORK_LOCK
+from ._process import FORK_LOCK, ProcessBound
 from ._waiting import Waiting
 
 # A node allows 32 sessions at once, and 10,000 in total. It may still count closed sessions when it
@@ -40,6 +41,41 @@ class MuxMessage(NamedTuple):
     body: bytes
 
 
+class PrivateDirectory(ProcessBound):
+    """A temporary directory. If this process is killed before `remove`, a shell removes it."""
+
+    def __init__(self) -> None:
+        with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
+            self._alive, hangup = socket_pair(ours, theirs)
+            self.path = tempfile.mkdtemp(prefix="paxos-")
+            ours.callback(os.rmdir, self.path)
+            self._shell = subprocess.Popen(
+                ["/bin/sh", "-c", 'read -r _; exec rm -rf -- "$0"', self.path],
+                stdin=hangup.fileno(), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
+                start_new_session=True)
+            self._is_ours = True
+            self._bind()
+            ours.pop_all()
+
+    def remove(self) -> None:
+        if not self._is_ours:
+            return
+        with contextlib.suppress(OSError):
+            for name in os.listdir(self.path):
+                os.unlink(f"{self.path}/{name}")
+            os.rmdir(self.path)
+        self._is_ours = False
+        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+            self._shell.kill()
+            self._shell.wait(1)
+        self._alive.close()
+
+    def _after_fork(self) -> None:
+        self._is_ours = False
+        self._alive.close()
+        self._shell.returncode = 255  # The shell belongs to the parent, so treat it as exited.
+
+
 class MasterChannel(SshChannel):
     """The ssh process of a shared connection.
 
@@ -49,15 +85,15 @@ class MasterChannel(SshChannel):
 
     def __init__(self, node: str, options: list[str], folder: str | None) -> None:
         self._control: int | None = None
-        self._private = private = tempfile.mkdtemp(prefix="paxos-")
-        self._owner = os.getpid()
+        self._private = PrivateDirectory()
+        path = self._socket_path = f"{self._private.path}/s"
         try:
-            if not PLAIN_FOLDER.fullmatch(private):
-                raise LocalError(f"ssh cannot create a socket in {private}", "change TMPDIR")
-            sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", f"{private}/s"]
+            if not PLAIN_FOLDER.fullmatch(self._private.path):
+                raise LocalError(f"ssh cannot create the socket {path}", "change TMPDIR")
+            sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", path]
             super().__init__(node, [*sharing, *options], folder, BATCH_COMMAND, None, [], False)
         except BaseException:
-            self._remove_directory()
+            self._private.remove()
             raise
 
     def connect(self) -> socket.socket:
@@ -74,21 +110,14 @@ class MasterChannel(SshChannel):
 
     def stop(self) -> None:
         super().stop()
-        self._remove_directory()
+        self._private.remove()
 
     def _take(self, data: bytes) -> None:
         if self._control is None:
             with FORK_LOCK, contextlib.suppress(OSError):
-                self._control = os.open(f"{self._private}/s", os.O_PATH)
-            self._remove_directory()
+                self._control = os.open(self._socket_path, os.O_PATH)
+            self._private.remove()
         super()._take(data)
-
-    def _remove_directory(self) -> None:
-        if self._owner == os.getpid():
-            with contextlib.suppress(OSError):
-                for name in os.listdir(self._private):
-                    os.unlink(f"{self._private}/{name}")
-                os.rmdir(self._private)
 
     def _close_descriptors(self) -> None:
         super()._close_descriptors()

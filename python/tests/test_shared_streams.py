@@ -189,6 +189,20 @@ def test_an_unfinished_login_is_private_and_leaves_no_files(
     assert not os.listdir(folder)
 
 
+def test_a_program_that_is_killed_during_the_login_leaves_no_files(
+        cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> None:
+    folder = tmp_path_factory.mktemp("t")
+    with cluster.hung("n1"), cluster.program("""
+        watches = [client._open("n1", b"paxos watch key", b"", True) for _ in range(2)]
+        print("started")
+        sys.stdin.read()
+    """, TMPDIR=str(folder)) as program:
+        next_line(program)
+        assert os.listdir(folder)
+        os.killpg(program.pid, signal.SIGKILL)
+        until(lambda: not os.listdir(folder))
+
+
 @pytest.mark.parametrize("name", ["missing", "a %h", "long" * 30])
 def test_streams_need_no_temporary_directory(client: Client, tmp_path: Path, key: str, name: str,
                                              monkeypatch: pytest.MonkeyPatch) -> None:

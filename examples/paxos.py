@@ -584,7 +584,6 @@ class FairSemaphore:
     """A fair semaphore for threads and tasks. It takes no lock, so signal handlers may use it."""
 
     def __init__(self, permits: int) -> None:
-        self._permits = permits
         self._free = [None] * permits
         self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
 
@@ -607,9 +606,6 @@ class FairSemaphore:
                 self.release()
             raise
         return not self._queue.pop(wakeup, False)
-
-    def taken(self) -> int:
-        return self._permits - len(self._free)
 
     def release(self) -> None:
         self._free.append(None)
@@ -1168,10 +1164,6 @@ class Channel(ProcessBound):
         self.lines.clear()
         return lines
 
-    def framed(self, data: bytes) -> bytes:
-        """Returns what to write to `stream`, to send `data` as the command's input."""
-        return data
-
     def receive(self) -> None:
         try:
             data = self.stream.recv(READ_BYTES)
@@ -1358,19 +1350,19 @@ class SocketChannel(Channel):
     """A command sent over a Unix socket.
 
     An explicit frame marks the end of the input, so the server cannot mistake a broken connection
-    for complete input. If `stdin` is None, write the input to `stream`.
+    for complete input.
     """
 
-    def __init__(self, path: str, command: bytes, stdin: bytes | None) -> None:
+    def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
         if len(command) > CHUNK_BYTES_MAX:
             error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
-        chunks = [local_chunk(COMMAND, command)]
-        if stdin is not None:
-            chunks += [self.framed(stdin), local_chunk(STDIN_END, b"")]
-        self._unsent = memoryview(b"".join(chunks))
+        chunks = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
+        self._unsent = memoryview(b"".join(
+            CHUNK_HEADER.pack(kind, len(data)) + data
+            for kind, data in [(COMMAND, command), *chunks, (STDIN_END, b"")]))
         self._unread = bytearray()
         self._status: int | None = None
         try:
@@ -1390,10 +1382,6 @@ class SocketChannel(Channel):
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
         self._send()
-
-    def framed(self, data: bytes) -> bytes:
-        return b"".join([local_chunk(STDIN, data[at:at + READ_BYTES])
-                         for at in range(0, len(data), READ_BYTES)])
 
     async def succeeded(self, waiting: Waiting) -> bool:
         return self._status == 0
@@ -1427,10 +1415,6 @@ class SocketChannel(Channel):
                 self.errors = (self.errors + chunk)[-ERROR_BYTES:]
             else:
                 self._status, self.ended = chunk[0] if kind == EXIT and chunk else None, True
-
-
-def local_chunk(kind: int, data: bytes) -> bytes:
-    return CHUNK_HEADER.pack(kind, len(data)) + data
 
 
 def socket_pair(ours: contextlib.ExitStack,
@@ -1639,7 +1623,6 @@ class Link:
     def _flush(self) -> None:
         while self._unsent and self._writing.acquire(False):
             data = b"".join([self._unsent.popleft() for _ in range(len(self._unsent))])
-            data = self.channel.framed(data)
             try:
                 sent = self.channel.stream.send(data, SEND_FLAGS)
             except BlockingIOError:
@@ -1712,7 +1695,6 @@ class LinkAttempt(Attempt):
         super().__init__(link.node, timeout, NoQuorum)
         self._link, self._line, self._lost_if_sent = link, line, lost
         self._name, self.is_sent = b"%d" % next(link._ids), False
-        link._used = self.started
 
     def abandon(self) -> Error:
         self._link.is_usable = False
@@ -2004,90 +1986,6 @@ def session_request(command: bytes) -> bytes:
     return sized(hello) + sized(request)
 
 
-# ---- _shared_gets.py ----
-# Pipelines concurrent gets on one connection to a local socket.
-#
-# Other calls keep a connection each. A sidecar passes a batch to a single node, and cuts it off
-# when that node fails or the sidecar shuts down. A get can then simply be repeated, whereas the
-# outcome of a write would be unknown.
-
-# A batch takes one of the connections that a sidecar has for watches and waiting locks. A client
-# therefore keeps it only while it saves many other connections.
-SHARING_CALLS_MIN = 8
-SHARING_IDLE_SECONDS = 1
-# A sidecar has little memory for the unread output of batches.
-SHARED_VALUE_BYTES_MAX = 16 << 10
-# The minimum time between two attempts to open the connection. A connection that has closed
-# because it was idle can be replaced at once.
-SHARING_PAUSE_SECONDS = SHARING_IDLE_SECONDS
-
-
-class SharedGets:
-    """Decides when gets share a connection. No get waits for that connection to open."""
-
-    def __init__(self, permits: FairSemaphore) -> None:
-        self._permits = permits
-        self._link: Link | None = None
-        self._due = 0.0
-        self._opening = threading.Lock()
-
-    def attempt(self, line: bytes) -> SharedGetAttempt | None:
-        """Starts a get that holds a permit. Returns None if it needs a connection of its own."""
-        link = self._link
-        if link and link.is_open and link.is_usable and self._is_busy():
-            return SharedGetAttempt(link, line, self._permits)
-        return None
-
-    def record(self, value: bytes, connect: Callable[[], Channel]) -> None:
-        """Opens or closes the connection, given the value that a get has just returned."""
-        if len(value) > SHARED_VALUE_BYTES_MAX:
-            self._due = time.monotonic() + SHARING_PAUSE_SECONDS
-            self.retire()
-        elif self._should_open() and self._opening.acquire(False):
-            try:
-                with contextlib.suppress(Error):
-                    if self._should_open():
-                        self._due = time.monotonic() + SHARING_PAUSE_SECONDS
-                        self._link = Link(connect(), SHARING_IDLE_SECONDS)
-            finally:
-                self._opening.release()
-
-    def retire(self) -> None:
-        if link := self._link:
-            link.retire()
-
-    def _is_busy(self) -> bool:
-        return self._permits.taken() >= SHARING_CALLS_MIN
-
-    def _should_open(self) -> bool:
-        is_open = self._link is not None and self._link.is_usable
-        return not is_open and self._is_busy() and time.monotonic() >= self._due
-
-
-class SharedGetAttempt(LinkAttempt):
-    """A get on the shared connection.
-
-    It gets only the grace period, so that the sidecar has time to try other nodes for the retry.
-    """
-
-    def __init__(self, link: Link, line: bytes, permits: FairSemaphore) -> None:
-        super().__init__(link, line, 0, NoQuorum)
-        self._permits = permits
-
-    def close(self) -> None:
-        try:
-            super().close()
-        finally:
-            self._permits.release()
-
-    async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
-        try:
-            return await super()._wait(waiting, seconds)
-        except (NoQuorum, Busy):
-            self._link.is_usable = False
-            raise
-
-
 # ---- _probe.py ----
 # TCP probes that quickly detect unreachable hosts, for which ssh would wait several seconds.
 
@@ -2205,7 +2103,6 @@ class BaseClient(ProcessBound):
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
         self._permits = FairSemaphore(OWN_CONNECTIONS_MAX)
-        self._shared_gets = SharedGets(self._permits)
         self._session = Session()
         self._failed: set[str] = set()
         self._dials = DialLimit()
@@ -2309,7 +2206,7 @@ class BaseClient(ProcessBound):
             self._first_node()
             channel: Channel
             if not self._config:
-                channel = SocketChannel(node, command, stdin)
+                channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
                 master = self._master(self._config, node, options) if may_share else None
@@ -2349,7 +2246,7 @@ class BaseClient(ProcessBound):
     def _link(self, lane: str, node: str) -> Link | None:
         """Returns the lane's link to `node`, or None if each call must open its own channel.
 
-        Local sockets have no lanes, because their channels are cheap and need no reader thread.
+        Local sockets use no links, because their channels are cheap and need no reader thread.
         """
         if self._is_local or EXITING.is_set():
             return None
@@ -2425,9 +2322,6 @@ LATE_POLL_SECONDS = 0.02
 # The number of responses that pay for one hedge, so that hedges add at most a fifth to the requests
 # of an overloaded cluster. A client may make HEDGES_OWED_MAX hedges before it has paid for them.
 RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
-
-# A get shares a connection to a local socket only if there would be time to retry it without.
-SHARED_GET_SECONDS_MIN = 3 * GRACE_SECONDS
 
 # A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
@@ -2620,10 +2514,6 @@ class Requests:
         if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            if client._is_local and request.verb == b"get" and left() > SHARED_GET_SECONDS_MIN:
-                line = request.line(left())
-                if line and (shared := client._shared_gets.attempt(line)):
-                    return shared
             return CommandAttempt(request.open(client, node, left()), left(), lost, permits)
         except BaseException:
             if permits:
@@ -2828,13 +2718,7 @@ class Call:
 
 class Calls(Requests):
     async def get(self, key: Text, *flags: str) -> Entry:
-        found = entry(await self.call(Request("get", [key], flags)))
-        if self.client._is_local:
-            self.client._shared_gets.record(found.value, self._open_batch)
-        return found
-
-    def _open_batch(self) -> Channel:
-        return self.client._open(self.client._first_node(), BATCH_COMMAND, None)
+        return entry(await self.call(Request("get", [key], flags)))
 
     async def list(self, prefix: Text) -> List[Entry]:
         request = Request("list", [prefix])

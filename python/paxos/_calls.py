@@ -8,9 +8,8 @@ from __future__ import annotations
 import json
 from typing import Any, List, Sequence
 
-from ._channel import Channel
 from ._errors import ConditionFailed, Deploying, Error
-from ._link import BATCH_COMMAND, BATCH_LINE_MAX
+from ._link import BATCH_LINE_MAX
 from ._requests import Request, Requests
 from ._session import random_id
 from ._txn import Compare, Op, only_reads
@@ -21,13 +20,7 @@ from ._waiting import DeploymentWait
 
 class Calls(Requests):
     async def get(self, key: Text, *flags: str) -> Entry:
-        found = entry(await self.call(Request("get", [key], flags)))
-        if self.client._is_local:
-            self.client._shared_gets.record(found.value, self._open_batch)
-        return found
-
-    def _open_batch(self) -> Channel:
-        return self.client._open(self.client._first_node(), BATCH_COMMAND, None)
+        return entry(await self.call(Request("get", [key], flags)))
 
     async def list(self, prefix: Text) -> List[Entry]:
         request = Request("list", [prefix])

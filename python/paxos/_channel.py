@@ -93,10 +93,6 @@ class Channel(ProcessBound):
         self.lines.clear()
         return lines
 
-    def framed(self, data: bytes) -> bytes:
-        """Returns what to write to `stream`, to send `data` as the command's input."""
-        return data
-
     def receive(self) -> None:
         try:
             data = self.stream.recv(READ_BYTES)
@@ -283,19 +279,19 @@ class SocketChannel(Channel):
     """A command sent over a Unix socket.
 
     An explicit frame marks the end of the input, so the server cannot mistake a broken connection
-    for complete input. If `stdin` is None, write the input to `stream`.
+    for complete input.
     """
 
-    def __init__(self, path: str, command: bytes, stdin: bytes | None) -> None:
+    def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
         super().__init__(path)
         if len(command) > CHUNK_BYTES_MAX:
             error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
-        chunks = [local_chunk(COMMAND, command)]
-        if stdin is not None:
-            chunks += [self.framed(stdin), local_chunk(STDIN_END, b"")]
-        self._unsent = memoryview(b"".join(chunks))
+        chunks = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
+        self._unsent = memoryview(b"".join(
+            CHUNK_HEADER.pack(kind, len(data)) + data
+            for kind, data in [(COMMAND, command), *chunks, (STDIN_END, b"")]))
         self._unread = bytearray()
         self._status: int | None = None
         try:
@@ -315,10 +311,6 @@ class SocketChannel(Channel):
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
         self._send()
-
-    def framed(self, data: bytes) -> bytes:
-        return b"".join([local_chunk(STDIN, data[at:at + READ_BYTES])
-                         for at in range(0, len(data), READ_BYTES)])
 
     async def succeeded(self, waiting: Waiting) -> bool:
         return self._status == 0
@@ -352,10 +344,6 @@ class SocketChannel(Channel):
                 self.errors = (self.errors + chunk)[-ERROR_BYTES:]
             else:
                 self._status, self.ended = chunk[0] if kind == EXIT and chunk else None, True
-
-
-def local_chunk(kind: int, data: bytes) -> bytes:
-    return CHUNK_HEADER.pack(kind, len(data)) + data
 
 
 def socket_pair(ours: contextlib.ExitStack,

@@ -26,7 +26,6 @@ from ._probe import (BANNER_SECONDS, DISTANT_SECONDS, NEXT_PROBE_SECONDS, PROBE_
                      SILENT_SECONDS, Probe)
 from ._process import EXITING, ProcessBound
 from ._session import Session
-from ._shared_gets import SharedGets
 from ._target import FilePath, find_target
 from ._waiting import FairSemaphore
 
@@ -90,7 +89,6 @@ class BaseClient(ProcessBound):
     def _forget_all(self) -> None:
         self._mutex = threading.RLock()
         self._permits = FairSemaphore(OWN_CONNECTIONS_MAX)
-        self._shared_gets = SharedGets(self._permits)
         self._session = Session()
         self._failed: set[str] = set()
         self._dials = DialLimit()
@@ -194,7 +192,7 @@ class BaseClient(ProcessBound):
             self._first_node()
             channel: Channel
             if not self._config:
-                channel = SocketChannel(node, command, stdin)
+                channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
                 master = self._master(self._config, node, options) if may_share else None
@@ -234,7 +232,7 @@ class BaseClient(ProcessBound):
     def _link(self, lane: str, node: str) -> Link | None:
         """Returns the lane's link to `node`, or None if each call must open its own channel.
 
-        Local sockets have no lanes, because their channels are cheap and need no reader thread.
+        Local sockets use no links, because their channels are cheap and need no reader thread.
         """
         if self._is_local or EXITING.is_set():
             return None

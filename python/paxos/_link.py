@@ -73,7 +73,6 @@ class Link:
     def _flush(self) -> None:
         while self._unsent and self._writing.acquire(False):
             data = b"".join([self._unsent.popleft() for _ in range(len(self._unsent))])
-            data = self.channel.framed(data)
             try:
                 sent = self.channel.stream.send(data, SEND_FLAGS)
             except BlockingIOError:
@@ -146,7 +145,6 @@ class LinkAttempt(Attempt):
         super().__init__(link.node, timeout, NoQuorum)
         self._link, self._line, self._lost_if_sent = link, line, lost
         self._name, self.is_sent = b"%d" % next(link._ids), False
-        link._used = self.started
 
     def abandon(self) -> Error:
         self._link.is_usable = False

@@ -41,9 +41,6 @@ LATE_POLL_SECONDS = 0.02
 # of an overloaded cluster. A client may make HEDGES_OWED_MAX hedges before it has paid for them.
 RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 
-# A get shares a connection to a local socket only if there would be time to retry it without.
-SHARED_GET_SECONDS_MIN = 3 * GRACE_SECONDS
-
 # A standalone command receives data larger than this on standard input instead of as an argument.
 OPERAND_BYTES_MAX = 8192
 
@@ -235,10 +232,6 @@ class Requests:
         if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            if client._is_local and request.verb == b"get" and left() > SHARED_GET_SECONDS_MIN:
-                line = request.line(left())
-                if line and (shared := client._shared_gets.attempt(line)):
-                    return shared
             return CommandAttempt(request.open(client, node, left()), left(), lost, permits)
         except BaseException:
             if permits:

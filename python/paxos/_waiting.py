@@ -118,7 +118,6 @@ class FairSemaphore:
     """A fair semaphore for threads and tasks. It takes no lock, so signal handlers may use it."""
 
     def __init__(self, permits: int) -> None:
-        self._permits = permits
         self._free = [None] * permits
         self._queue: collections.OrderedDict[Wakeup, bool] = collections.OrderedDict()
 
@@ -141,9 +140,6 @@ class FairSemaphore:
                 self.release()
             raise
         return not self._queue.pop(wakeup, False)
-
-    def taken(self) -> int:
-        return self._permits - len(self._free)
 
     def release(self) -> None:
         self._free.append(None)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from harness import ROOT, Cluster, ssh_children, until
@@ -186,3 +188,20 @@ def test_hints_name_no_flags(either: Client, key: str) -> None:
         with pytest.raises(paxos.Error) as error:
             call()
         assert "--" not in str(error.value)
+
+
+def test_a_sidecar_counts_concurrent_gets(sidecar: Path, key: str) -> None:
+    def counted() -> int:
+        with socket.socket(socket.AF_UNIX) as http:
+            http.connect(f"{sidecar}.http")
+            http.sendall(b"GET /metrics HTTP/1.0\r\nHost: paxos\r\n\r\n")
+            with http.makefile() as response:
+                series = 'paxos_sidecar_requests_total{interface="socket",code="ok"} '
+                return int(response.read().split(series)[1].split()[0])
+
+    with Client(socket=sidecar, timeout=20) as client, ThreadPoolExecutor(24) as pool:
+        client.put(key, "v")
+        before = counted()
+        assert all(pool.map(client.get, [key] * 2000))
+    # The sidecar counts a request just after it has responded.
+    until(lambda: counted() >= before + 2000)

@@ -1748,6 +1748,7 @@ PLAIN_FOLDER = re.compile(r"/[\w/.-]{1,80}", re.ASCII)
 
 MUX_VERSION, MUX_HELLO, MUX_NEW_SESSION = 4, 0x00000001, 0x10000002
 MUX_DENIED, MUX_FAILURE, MUX_EXIT = 0x80000002, 0x80000003, 0x80000004
+MUX_OPENED = 0x80000006
 MUX_NO_ESCAPE = 0xFFFFFFFF
 MUX_REPLY_SECONDS = 2
 
@@ -1857,7 +1858,7 @@ class Master(Link):
         self._opened = 0
         super().__init__(channel, MASTER_IDLE_SECONDS)
 
-    def session(self, command: bytes) -> Channel | None:
+    def session(self, command: bytes, connect_seconds: float) -> Channel | None:
         """Starts a command without input. Returns None if it needs a connection of its own."""
         if not (self.is_open and self.is_usable) or len(self._sessions) >= SESSIONS_MAX:
             return None
@@ -1866,7 +1867,7 @@ class Master(Link):
         if self._opened >= SESSIONS_TOTAL_MAX:
             self.is_usable = False
         try:
-            return SessionChannel(self, ticket, command)
+            return SessionChannel(self, ticket, command, connect_seconds)
         except BaseException as error:
             self.is_usable = False
             self.release(ticket)
@@ -1889,11 +1890,16 @@ class Master(Link):
 
 
 class SessionChannel(Channel):
-    """A command on a shared connection. ssh closes the session when its control socket closes."""
+    """A command on a shared connection. ssh closes the session when its control socket closes.
 
-    def __init__(self, master: Master, ticket: object, command: bytes) -> None:
+    The node gets `connect_seconds` to open the session, as it would to accept a new connection.
+    """
+
+    def __init__(self, master: Master, ticket: object, command: bytes,
+                 connect_seconds: float) -> None:
         super().__init__(master.node)
         self._master, self._ticket = master, ticket
+        self._open_deadline = self.started + connect_seconds
         with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
             self.stream, output = socket_pair(ours, theirs)
             self._stderr, stderr = socket_pair(ours, theirs)
@@ -1908,10 +1914,27 @@ class SessionChannel(Channel):
             self._bind()
             ours.pop_all()
 
+    async def _wait(self, waiting: Waiting, seconds: float) -> None:
+        left = self._open_deadline - time.monotonic()
+        if left > 0:
+            await super()._wait(waiting, min(seconds, left))
+        elif self._has_opened():
+            self._open_deadline = math.inf
+        else:
+            self.errors = b"timed out opening a session"
+            self._master.is_usable = False
+            self.stop()
+
+    def _has_opened(self) -> bool:
+        try:
+            return struct.pack(">I", MUX_OPENED) in self._control.recv(READ_BYTES, socket.MSG_PEEK)
+        except OSError:
+            return False
+
     async def succeeded(self, waiting: Waiting) -> bool:
         reply = await mux_reply(self._control, waiting, [MUX_EXIT, MUX_DENIED, MUX_FAILURE])
         with contextlib.suppress(OSError):
-            self.errors = self._stderr.recv(1 << 18)[-ERROR_BYTES:]
+            self.errors = (self.errors + self._stderr.recv(1 << 18))[-ERROR_BYTES:]
         self.errors = self.errors or self._master.channel.errors
         if not reply:
             return False
@@ -2208,9 +2231,10 @@ class BaseClient(ProcessBound):
             if not self._config:
                 channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
-                options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
+                seconds = self._seconds_to_connect(node)
+                options = [*self.options, "-o", f"ConnectTimeout={seconds}"]
                 master = self._master(self._config, node, options) if may_share else None
-                channel = (master and master.session(command)) or SshChannel(
+                channel = (master and master.session(command, seconds)) or SshChannel(
                     node, options, self._folder, command, stdin, self._config.certificates(node),
                     self._is_behind_sshd(node))
             else:

@@ -194,9 +194,10 @@ class BaseClient(ProcessBound):
             if not self._config:
                 channel = SocketChannel(node, command, stdin or b"")
             elif node in self.nodes and (self._config.nodes or not self._listed):
-                options = [*self.options, "-o", f"ConnectTimeout={self._seconds_to_connect(node)}"]
+                seconds = self._seconds_to_connect(node)
+                options = [*self.options, "-o", f"ConnectTimeout={seconds}"]
                 master = self._master(self._config, node, options) if may_share else None
-                channel = (master and master.session(command)) or SshChannel(
+                channel = (master and master.session(command, seconds)) or SshChannel(
                     node, options, self._folder, command, stdin, self._config.certificates(node),
                     self._is_behind_sshd(node))
             else:

@@ -9,13 +9,14 @@ import signal
 import socket
 import sys
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 from harness import PATIENCE, Cluster, next_line, running, ssh_children, until
 
-from paxos import Client, _cluster, _master, aio
+from paxos import Client, NoQuorum, _cluster, _master, aio
 from paxos._cluster import BaseClient
 from paxos._master import Master, SessionChannel
 from paxos._requests import Request
@@ -77,6 +78,17 @@ def test_a_watch_survives_the_connection(client: Client, key: str) -> None:
     revisions.append(client.put(key, "2"))
     assert [next(events).revision for _ in revisions] == revisions
     assert client.history(key).changes
+
+
+def test_a_new_stream_leaves_a_hung_node_within_the_timeout(cluster: Cluster, key: str) -> None:
+    with Client(cluster.config) as client:
+        client.put(key, "v")
+        master = share(client)
+        with cluster.hung(master.node):
+            started = time.monotonic()
+            with pytest.raises(NoQuorum):
+                run_blocking(client._calls.all_lines(master.node, Request("export", [key])))
+            assert time.monotonic() < started + client.timeout and not master.is_usable
 
 
 def test_output_that_ssh_did_not_write_is_a_failure(client: Client, key: str) -> None:

@@ -78,6 +78,10 @@ impl Gate {
         self.held.len()
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        self.held.len() >= WRITES_WAITING_MAX
+    }
+
     /// Returns whether no rate limit is configured and no write is queued.
     pub(crate) fn is_open(&self) -> bool {
         self.rates.is_empty() && self.held.is_empty()
@@ -147,17 +151,13 @@ impl Gate {
         self.rates.charge(write.caller.tenant(), request, work.min(2 * COMPARED_ROWS_MAX), now);
     }
 
-    /// Queues the write. If the queue is full, replies with an error and returns `None`.
+    /// Queues the write. The gate must not be full.
     pub(crate) fn enqueue(
         &mut self,
         mut write: Write,
         awaits_check: bool,
         now: Duration,
-    ) -> Option<(Ticket, &Write)> {
-        if self.held.len() >= WRITES_WAITING_MAX {
-            (write.reply)(Err(overloaded(&write.caller)));
-            return None;
-        }
+    ) -> (Ticket, &Write) {
         // A write with a request id may be proposed only for a limited time, which includes this
         // wait.
         if write.request_id.is_some() {
@@ -169,10 +169,8 @@ impl Gate {
         self.order.push(write.caller.lane(), self.issued, ticket);
         self.counts.add(write.caller.tenant(), 1);
         let until = write.deadline - write.deadline.saturating_sub(now) / TIME_LEFT_DIVISOR;
-        Some((
-            ticket,
-            &self.held.entry(ticket).or_insert(GatedWrite { write, until, awaits_check }).write,
-        ))
+        let gated = self.held.entry(ticket).or_insert(GatedWrite { write, until, awaits_check });
+        (ticket, &gated.write)
     }
 
     fn take(&mut self, ticket: Ticket) -> Option<Write> {

@@ -1,4 +1,5 @@
-//! Admission control: refuses writes when there is no space for more data.
+//! Admission control: refuses writes when there is no space for more data. `Driver::admit` lists
+//! all reasons for which a write is delayed or refused.
 //!
 //! Every node with a store keeps all data in memory and applies every chosen slot. A store that
 //! refused a chosen write because of a local limit would diverge from the others. Limits are
@@ -217,7 +218,7 @@ fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngi
 }
 
 /// Counts a refusal in the client's statistics, and returns `error` unchanged.
-fn record(caller: &Caller, (cause, error): (Resource, RequestError)) -> RequestError {
+fn record(caller: &Caller, cause: Resource, error: RequestError) -> RequestError {
     caller.activity().refused(cause);
     error
 }
@@ -315,10 +316,10 @@ impl Admission {
         }
     }
 
-    /// Checks whether a client's write may be proposed, given the writes already pending in
+    /// Checks that there is space for a client's write, given the writes already pending in
     /// `waiting`. Returns the most memory that the write can add to the store.
     pub(crate) fn check(
-        &mut self,
+        &self,
         write: &Write,
         waiting: &Requests,
         node: &Node<impl World>,
@@ -327,17 +328,13 @@ impl Admission {
         let Some(request) = write.operation.request() else { return Ok(0) };
         let caller = &write.caller;
         let store = node.applied.store();
+        // A retry of a write that has already been applied adds nothing, so it is never refused.
         let is_retry =
             || store.zip(write.scoped_id()).is_some_and(|(store, id)| store.was_used(&id));
         let growth =
             match self.check_data(request, caller.requester(), waiting.growth(), node, peers) {
-                // A retry of a write that has already been applied adds nothing, so it is never
-                // refused.
-                Err(_) if is_retry() => {
-                    self.quotas.reserve(request, write.deadline);
-                    return Ok(0);
-                }
-                checked => checked.map_err(|refusal| record(caller, refusal))?,
+                Err(_) if is_retry() => return Ok(0),
+                checked => checked.map_err(|(cause, error)| record(caller, cause, error))?,
             };
         let Some(store) = store else { return Ok(growth) };
         if write.request_id.is_some()
@@ -349,23 +346,21 @@ impl Admission {
                 && let Some(id) = write.scoped_id()
             {
                 let candidate = (caller.tenant(), request, &*id);
-                let lacking = budget.exhausted(candidate, pending, &self.ledger);
-                match lacking.inspect(|it| caller.activity().refused(*it)) {
-                    Some(Resource::Outcomes) => return Err(IdBudget::too_far_ahead()),
-                    Some(_) => return Err(budget.refusal()),
-                    // The store itself will refuse to open the session, so only count the refusal
-                    // here.
-                    None if store.denies_session(&id) => {
-                        caller.activity().refused(Resource::Sessions)
-                    }
-                    None => {}
+                if let Some(cause) = budget.exhausted(candidate, pending, &self.ledger) {
+                    let error = match cause {
+                        Resource::Outcomes => IdBudget::too_far_ahead(),
+                        _ => budget.refusal(),
+                    };
+                    return Err(record(caller, cause, error));
+                }
+                // The store itself will refuse to open the session, so only count the refusal here.
+                if store.denies_session(&id) {
+                    caller.activity().refused(Resource::Sessions);
                 }
             }
         }
-        match self.quotas.cover(request) {
-            true if is_retry() => self.quotas.reserve(request, write.deadline),
-            true => self.quotas.admit(request, caller, write.deadline, store)?,
-            false => {}
+        if self.quotas.cover(request) && !is_retry() {
+            self.quotas.check(request, caller, store)?;
         }
         Ok(growth)
     }

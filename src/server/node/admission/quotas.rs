@@ -124,12 +124,11 @@ impl Quotas {
         sizes
     }
 
-    /// Reserves space for the request until `deadline`, or returns an error if it does not fit.
-    pub(crate) fn admit(
-        &mut self,
+    /// Checks that the request fits into its quotas, together with the pending writes.
+    pub(super) fn check(
+        &self,
         request: &Request,
         caller: &Caller,
-        deadline: Duration,
         store: &Store<MemoryEngine>,
     ) -> Result<(), RequestError> {
         // For each quota, `(all, new)`. `all` is the number of bytes that the request adds. `new`
@@ -147,18 +146,19 @@ impl Quotas {
                 (*all, *new) = (*all + size - has, *new + size.saturating_sub(counted));
             }
         }
-        let checked = added.iter().try_for_each(|(at, bytes)| self.check(*at, *bytes, store));
-        checked.inspect_err(|_| caller.activity().refused(Resource::Quota))?;
-        self.reserve(request, deadline);
-        Ok(())
+        let checked = added.iter().try_for_each(|(at, bytes)| self.check_quota(*at, *bytes, store));
+        checked.inspect_err(|_| caller.activity().refused(Resource::Quota))
     }
 
-    /// Reserves space without checking the quotas.
+    /// Reserves space for an admitted write until `deadline`.
     ///
-    /// Call this for a write that is exempt from the check. [`Quotas::release`] runs for every
+    /// Call this even for a write that is exempt from the check. [`Quotas::release`] runs for every
     /// write, so a write without its own reservation would release that of another pending write to
     /// the same key.
     pub(crate) fn reserve(&mut self, request: &Request, deadline: Duration) {
+        if self.quotas.is_empty() {
+            return;
+        }
         for (key, size) in self.sizes(request) {
             let it = self.reservations.entry(key.to_vec()).or_default();
             if it.writes > 0 {
@@ -182,7 +182,7 @@ impl Quotas {
 
     /// Checks added bytes against the quota at index `at`. The error does not reveal the current
     /// total, because the client may lack permission for some keys under the prefix.
-    fn check(
+    fn check_quota(
         &self,
         at: usize,
         (all, new): (u64, u64),
@@ -219,7 +219,7 @@ impl Quotas {
         !self.reservations.is_empty()
     }
 
-    /// Releases the reservations of a request that has been applied or refused.
+    /// Releases the reservations of a request that has been applied.
     pub(crate) fn release(&mut self, request: &Request) {
         if !self.has_reservations() {
             return;

@@ -10,7 +10,7 @@ use super::ledger::LockRow;
 use super::{Admission, EXCESS_DIVISOR, FullestStore, growth, is_nearly_full, record};
 use crate::disk::engine::MemoryEngine;
 use crate::node::requests::job::Job;
-use crate::node::state::events::RequestError;
+use crate::node::state::events::{RequestError, Write};
 use crate::node::state::node::Node;
 use crate::node::state::peer_health::PeerTable;
 use crate::node::state::world::World;
@@ -166,14 +166,15 @@ impl Admission {
             && fullest.bytes + bytes <= fullest.bytes_max + fullest.bytes_max / EXCESS_DIVISOR
     }
 
-    /// On a node that has no store, returns whether the request must first be sent to a node with a
+    /// On a node that has no store, returns whether the write must first be sent to a node with a
     /// store, which checks it against the quotas and per-tenant limits.
     pub(crate) fn needs_peer_check(
         &self,
-        request: &Request,
+        write: &Write,
         node: &Node<impl World>,
         peers: &PeerTable,
     ) -> bool {
+        let Some(request) = write.operation.request() else { return false };
         let is_low = |it: FullestStore| is_nearly_full(it.bytes, it.bytes_max);
         self.quotas.cover(request)
             || (self.fullest(node, peers).is_some_and(is_low) && depends_on_tenant(request))
@@ -191,16 +192,17 @@ impl Admission {
         else {
             return Ok(());
         };
-        if request_id.as_ref().is_some_and(|id| store.was_used(id)) {
-            self.quotas.reserve(&job.query.request, job.deadline);
-            return Ok(());
-        }
         let request = &job.query.request;
         let caller = &job.caller;
-        if depends_on_tenant(request) {
-            let checked = self.check_data(request, caller.requester(), 0, node, peers);
-            checked.map_err(|refusal| record(caller, refusal))?;
+        let is_retry = request_id.as_ref().is_some_and(|id| store.was_used(id));
+        if !is_retry {
+            if depends_on_tenant(request) {
+                let checked = self.check_data(request, caller.requester(), 0, node, peers);
+                checked.map_err(|(cause, error)| record(caller, cause, error))?;
+            }
+            self.quotas.check(request, caller, store)?;
         }
-        self.quotas.admit(request, caller, job.deadline, store)
+        self.quotas.reserve(request, job.deadline);
+        Ok(())
     }
 }

@@ -121,7 +121,10 @@ impl Raise {
                 reply,
             };
             let demand = Demand::of(&write.operation, 0, node);
-            proposals.write(write, demand, now, node);
+            match proposals.check_backlog(&write, demand, now) {
+                Ok(()) => proposals.write(write, demand, now, node),
+                Err(error) => (write.reply)(Err(error)),
+            }
         }
     }
 }

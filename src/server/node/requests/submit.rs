@@ -186,7 +186,22 @@ impl ProposalQueue {
         None
     }
 
-    /// Queues a client's write, and submits it if the write window has capacity.
+    /// Checks that the write can be queued, and that it is likely to meet its deadline.
+    #[inline]
+    pub(crate) fn check_backlog(
+        &self,
+        write: &Write,
+        demand: Demand,
+        now: Duration,
+    ) -> Result<(), RequestError> {
+        if !self.is_leaderless() && self.requests.would_be_late(write, now) {
+            return Err(overloaded(&write.caller));
+        }
+        self.requests.check_capacity(demand)
+    }
+
+    /// Queues a write that has passed `check_backlog`, and submits it if the write window has
+    /// capacity.
     pub(crate) fn write(
         &mut self,
         write: Write,
@@ -194,9 +209,6 @@ impl ProposalQueue {
         now: Duration,
         node: &mut Node<impl World>,
     ) {
-        if !self.is_leaderless() && self.requests.would_be_late(&write, now) {
-            return (write.reply)(Err(overloaded(&write.caller)));
-        }
         if let Some(token) = self.requests.push_write(write, demand, now) {
             self.submit_write(token, node);
         }

@@ -259,21 +259,24 @@ impl Requests {
         self.window.end_clearing(has_response);
     }
 
-    /// Queues a write, or replies with `busy` if the queue is full. Returns the write's token if it
-    /// may be submitted immediately.
+    /// Fails with `busy` if the queue has no capacity for another write.
+    pub(super) fn check_capacity(&self, demand: Demand) -> Result<(), RequestError> {
+        if self.writes.is_full() || self.write_bytes + demand.bytes > WRITES_WAITING_BYTES_MAX {
+            return Err(RequestError::Busy(format!(
+                "{} writes are already queued on this node; nothing was applied, try again shortly",
+                self.writes.len()
+            )));
+        }
+        Ok(())
+    }
+
+    /// Queues a write. Returns its token if it may be submitted immediately.
     pub(super) fn push_write(
         &mut self,
         write: Write,
         demand: Demand,
         now: Duration,
     ) -> Option<u64> {
-        if self.writes.is_full() || self.write_bytes + demand.bytes > WRITES_WAITING_BYTES_MAX {
-            (write.reply)(Err(RequestError::Busy(format!(
-                "{} writes are already queued on this node; nothing was applied, try again shortly",
-                self.writes.len()
-            ))));
-            return None;
-        }
         write.caller.activity().worked(demand.work);
         self.arrived.writes += 1;
         self.write_bytes += demand.bytes;

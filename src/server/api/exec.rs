@@ -10,7 +10,7 @@ use super::{batch, data, finish, list, logs, recipes, rpc, send, send_stderr, sn
 use super::{fail, send_failure, status};
 use crate::network::SAMPLE_SUBSYSTEM;
 use crate::network::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
-use crate::tenants::buffers::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::ConnectionBudget;
 use crate::tenants::memory::{Account, Charge, RequestBuffer};
 use bytes::Bytes;
 use paxos_ssh_interface::command::show::answer::CommandResult;
@@ -301,7 +301,7 @@ async fn run_with_input<B: Backend>(
     budget: &ConnectionBudget,
 ) -> Result<CommandResult, Failure> {
     let mut input = Vec::new();
-    let mut held = Reservation::default();
+    let mut held = budget.hold(0);
     let limit = args.stdin_bytes_max();
     while input.len() <= limit {
         let next = tokio::time::timeout(STDIN_STALL_MAX, stdin.next()).await;

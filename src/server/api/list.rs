@@ -12,7 +12,7 @@ use super::send;
 use crate::formats::peer::store_call::{Found, LISTED_MAX};
 use crate::network::server::session::{Gone, Output};
 use crate::node::runtime::handle::{OldView, VIEW_REVOKED};
-use crate::tenants::buffers::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::ConnectionBudget;
 use bytes::Bytes;
 use paxos_ssh_core::store::range::Detail;
 use paxos_ssh_core::store::request::{At, Consistency, Request, Response, Scan};
@@ -188,7 +188,7 @@ impl<B: Backend> Listing<'_, B> {
         let mut all_leases = KeyLeases::new();
         let mut result = Page { revision: self.revision, ..Page::default() };
         let mut bytes = 0;
-        let mut held = Reservation::default();
+        let mut held = budget.hold(0);
         while let Some((page, leases)) = self.next_page_with(node).await? {
             all_leases.extend(leases);
             let keys = result.items.len() + page.len();

@@ -9,7 +9,7 @@ use super::node::Backend;
 use super::{send, send_stderr};
 use crate::network::server::session::{Output, Stdin};
 use crate::tenants::Tenant;
-use crate::tenants::buffers::Reservation;
+use crate::tenants::memory::Charge;
 use crate::tenants::pool::{Permit, Pool};
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -145,7 +145,7 @@ struct Session<'a> {
 struct Import<'a> {
     permits: &'a Arc<Pool>,
     user: &'a Tenant,
-    held: Mutex<(Reservation, Option<Permit>)>,
+    held: Mutex<(Charge, Option<Permit>)>,
     /// Notified if the wait for a permit times out.
     refused: Notify,
 }

@@ -1,5 +1,6 @@
 //! Limits the total memory that a node uses to buffer its clients' unread input and unsent
-//! responses.
+//! responses. Each connection has an [`Account`], whose ancestors are the accounts of its tenant
+//! and of the node.
 //!
 //! Above [`BACKPRESSURE_BYTES`], the node applies backpressure: large requests wait, and channels
 //! accept less input. This is sufficient for clients that read their responses. It is not a hard
@@ -8,7 +9,7 @@
 //! that uses the most memory.
 
 use super::activity::{Activity, UsageGuard, UsageKind};
-use super::memory::{Account, Charge};
+use super::memory::{Account, Charge, Evictor};
 use super::shares::Shares;
 use super::{Resource, Tenant, lock};
 use bytes::Bytes;
@@ -60,15 +61,8 @@ const UNCOUNTED_BYTES_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub struct BufferBudget {
     all: Arc<Account>,
-    clients: Mutex<Clients>,
-}
-
-#[derive(Debug, Default)]
-struct Clients {
-    users: BTreeMap<Tenant, Weak<User>>,
-    connections: Vec<Weak<Connection>>,
-    /// The total number of entries in `users` and `connections` after the last `prune`.
-    pruned_to: usize,
+    users: Mutex<BTreeMap<Tenant, Weak<User>>>,
+    connections: Mutex<Vec<Weak<Connection>>>,
 }
 
 /// The state that all connections of one tenant share.
@@ -83,9 +77,10 @@ struct User {
     began: Mutex<Instant>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Connection {
     node: Arc<BufferBudget>,
+    account: Arc<Account>,
     /// `None` once the connection has been evicted. Its memory is about to be freed, and is
     /// excluded from the totals.
     open: Mutex<Option<Open>>,
@@ -95,49 +90,16 @@ struct Connection {
 #[derive(Debug)]
 struct Open {
     user: Arc<User>,
-    charge: Charge,
-    /// Whether the connection has freed any memory since it was last considered for eviction. If
-    /// not, it counts as stalled.
-    has_moved: bool,
+    /// How much memory the connection had freed when it was last considered for eviction. If it has
+    /// freed no more since then, it counts as stalled.
+    released: Option<usize>,
     _counted: UsageGuard,
 }
 
 /// A handle that charges one connection's buffers to the [`BufferBudget`]. The default handle
-/// counts nothing and is used for the local socket.
+/// belongs to no node, so it has no limits. It is used for the local socket.
 #[derive(Debug, Clone, Default)]
-pub struct ConnectionBudget(Option<Arc<Connection>>);
-
-/// A guard that charges bytes to a connection until it is dropped.
-#[derive(Debug, Default)]
-pub struct Reservation {
-    holder: ConnectionBudget,
-    bytes: usize,
-}
-
-impl Clients {
-    fn user(&mut self, tenant: &Tenant, all: &Arc<Account>) -> Arc<User> {
-        if let Some(user) = self.users.get(tenant).and_then(Weak::upgrade) {
-            return user;
-        }
-        let whole = Tenant { user: None, ..tenant.clone() };
-        let certificate = tenant.user.is_some().then(|| self.user(&whole, all));
-        let account = certificate.as_ref().map_or(all, |it| &it.account).child(usize::MAX, 0);
-        let began = Mutex::new(Instant::now());
-        let user = Arc::new(User { tenant: tenant.clone(), account, certificate, began });
-        self.users.insert(tenant.clone(), Arc::downgrade(&user));
-        user
-    }
-
-    /// Removes the entries of closed connections. It does so only when the number of entries has
-    /// doubled, so the amortized cost is constant.
-    fn prune(&mut self) {
-        if self.users.len() + self.connections.len() > 2 * self.pruned_to {
-            self.users.retain(|_, user| user.strong_count() > 0);
-            self.connections.retain(|connection| connection.strong_count() > 0);
-            self.pruned_to = self.users.len() + self.connections.len();
-        }
-    }
-}
+pub struct ConnectionBudget(Arc<Connection>);
 
 impl BufferBudget {
     /// Registers a connection of the user `name`. Cancelling `close` must close the connection.
@@ -146,33 +108,53 @@ impl BufferBudget {
         name: &str,
         close: CancellationToken,
     ) -> ConnectionBudget {
-        let open = Mutex::new(Some(self.open(&Tenant::named(name))));
-        let connection = Arc::new(Connection { node: Arc::clone(self), open, close });
-        lock(&self.clients).connections.push(Arc::downgrade(&connection));
-        ConnectionBudget(Some(connection))
+        let open = self.open(&Tenant::named(name));
+        let account = Account::evictable(Arc::<BufferBudget>::downgrade(self));
+        account.move_to(Some(&open.user.account));
+        let open = Mutex::new(Some(open));
+        let connection = Arc::new(Connection { node: Arc::clone(self), account, open, close });
+        let mut connections = lock(&self.connections);
+        connections.retain(|connection| connection.strong_count() > 0);
+        connections.push(Arc::downgrade(&connection));
+        ConnectionBudget(connection)
     }
 
     fn open(&self, tenant: &Tenant) -> Open {
-        let mut clients = lock(&self.clients);
-        clients.prune();
-        let user = clients.user(tenant, &self.all);
-        let _counted = Activity::of(tenant).hold(UsageKind::Connection);
-        Open { charge: user.account.charge(0), user, has_moved: true, _counted }
+        let user = self.user(tenant, &mut lock(&self.users));
+        Open { user, released: None, _counted: Activity::of(tenant).hold(UsageKind::Connection) }
+    }
+
+    fn user(&self, tenant: &Tenant, users: &mut BTreeMap<Tenant, Weak<User>>) -> Arc<User> {
+        if let Some(user) = users.get(tenant).and_then(Weak::upgrade) {
+            return user;
+        }
+        let whole = Tenant { user: None, ..tenant.clone() };
+        let certificate = tenant.user.is_some().then(|| self.user(&whole, users));
+        let account = certificate.as_ref().map_or(&self.all, |it| &it.account).child(usize::MAX, 0);
+        let began = Mutex::new(Instant::now());
+        let user = Arc::new(User { tenant: tenant.clone(), account, certificate, began });
+        users.retain(|_, user| user.strong_count() > 0);
+        users.insert(tenant.clone(), Arc::downgrade(&user));
+        user
     }
 
     pub(crate) fn bytes(&self) -> usize {
         self.all.used()
     }
+}
 
-    /// Evicts connections until the total usage is within the hard limit.
+impl Evictor for BufferBudget {
     fn evict_to_limit(&self) {
-        let clients = lock(&self.clients);
+        if self.bytes() <= HELD_BYTES_MAX {
+            return;
+        }
+        let registered = lock(&self.connections);
         while self.bytes() > HELD_BYTES_MAX {
             let mut shares = Shares::default();
-            let connections = clients.connections.iter().filter_map(Weak::upgrade);
+            let connections = registered.iter().filter_map(Weak::upgrade);
             for connection in connections.clone() {
-                if let Some(open) = &*lock(&connection.open) {
-                    shares.add(&open.user.tenant, open.charge.bytes());
+                if let Some(user) = connection.user() {
+                    shares.add(&user.tenant, connection.account.used());
                 }
             }
             let Some(tenant) = shares.largest() else { return };
@@ -180,6 +162,7 @@ impl BufferBudget {
                 return;
             };
             *lock(&heaviest.open) = None;
+            heaviest.account.move_to(None);
             heaviest.close.cancel();
             Activity::of(&tenant).evicted(Resource::Buffers);
         }
@@ -187,28 +170,14 @@ impl BufferBudget {
 }
 
 impl Connection {
-    /// Resizes one reservation from `from` to `to` bytes, and enforces the hard limit.
-    fn change(&self, from: usize, to: usize) {
-        match &mut *lock(&self.open) {
-            Some(Open { charge, has_moved, .. }) if to < from => {
-                charge.lower_by(from - to);
-                *has_moved = true;
-            }
-            Some(Open { charge, .. }) => charge.raise_to(charge.bytes() + to - from),
-            None => return,
-        }
-        if to > from && self.node.bytes() > HELD_BYTES_MAX {
-            self.node.evict_to_limit();
-        }
-    }
-
     /// Returns this connection's eviction score, or `None` if it is not an open connection of
     /// `tenant`. The connection with the highest score is closed.
     fn eviction_score(&self, tenant: &Tenant) -> Option<usize> {
         let mut open = lock(&self.open);
         let open = open.as_mut().filter(|open| open.user.tenant == *tenant)?;
-        let times = if std::mem::take(&mut open.has_moved) { 1 } else { STALLED_WEIGHT };
-        Some(open.charge.bytes() * times)
+        let released = self.account.released();
+        let is_stalled = open.released.replace(released) == Some(released);
+        Some(self.account.used() * if is_stalled { STALLED_WEIGHT } else { 1 })
     }
 
     fn user(&self) -> Option<Arc<User>> {
@@ -220,11 +189,10 @@ impl ConnectionBudget {
     /// Moves the connection's current and future usage to `tenant`. Called when a sidecar reports
     /// which of its users the connection serves.
     pub fn charge_to(&self, tenant: &Tenant) {
-        let Some(own) = &self.0 else { return };
-        let moved = own.node.open(tenant);
-        if let Some(open) = &mut *lock(&own.open) {
-            let bytes = std::mem::replace(open, moved).charge.bytes();
-            open.charge.raise_to(bytes);
+        let moved = self.0.node.open(tenant);
+        if let Some(open) = &mut *lock(&self.0.open) {
+            self.0.account.move_to(Some(&moved.user.account));
+            *open = moved;
         }
     }
 
@@ -234,25 +202,21 @@ impl ConnectionBudget {
             let of_certificate = user.certificate.as_ref().map_or(0, |it| it.account.used());
             user.account.used() > USER_RESERVE_BYTES || of_certificate > CERTIFICATE_RESERVE_BYTES
         };
-        self.0.as_ref().is_some_and(|own| {
-            let all = own.node.bytes();
-            all > BACKPRESSURE_BYTES
-                && (all > 2 * BACKPRESSURE_BYTES || own.user().is_some_and(holds_much))
-        })
+        let all = self.0.node.bytes();
+        all > BACKPRESSURE_BYTES
+            && (all > 2 * BACKPRESSURE_BYTES || self.0.user().is_some_and(holds_much))
     }
 
     /// Charges `bytes` to this connection at once, even under backpressure.
-    pub fn hold(&self, bytes: usize) -> Reservation {
-        let mut held = Reservation { holder: self.clone(), bytes: 0 };
-        held.set(bytes);
-        held
+    pub fn hold(&self, bytes: usize) -> Charge {
+        self.0.account.charge(bytes)
     }
 
     /// Reserves memory for a large request, waiting first if backpressure applies. Each waiter
     /// checks periodically instead of joining a queue, so a suspended waiter cannot block the
     /// others.
-    pub async fn reserve(&self, bytes: usize) -> Reservation {
-        if let Some(user) = self.0.as_ref().and_then(|own| own.user()) {
+    pub async fn reserve(&self, bytes: usize) -> Charge {
+        if let Some(user) = self.0.user() {
             let since = Instant::now();
             let (mut pause, longest) = POLL_INTERVAL;
             let is_due = || lock(&user.began).elapsed() >= BACKPRESSURE_INTERVAL;
@@ -271,43 +235,10 @@ impl ConnectionBudget {
     /// Wraps `bytes` so that the buffer is charged to this connection until its last slice is
     /// dropped.
     pub(crate) fn count(&self, bytes: Bytes) -> Bytes {
-        if bytes.len() <= UNCOUNTED_BYTES_MAX || self.0.is_none() {
+        if bytes.len() <= UNCOUNTED_BYTES_MAX {
             return bytes;
         }
-        Bytes::from_owner(Counted { _held: self.hold(bytes.len()), bytes })
-    }
-}
-
-struct Counted {
-    bytes: Bytes,
-    _held: Reservation,
-}
-
-impl AsRef<[u8]> for Counted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-impl Reservation {
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    #[inline]
-    pub fn set(&mut self, bytes: usize) {
-        if bytes != self.bytes
-            && let Some(connection) = &self.holder.0
-        {
-            connection.change(self.bytes, bytes);
-        }
-        self.bytes = bytes;
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.set(0);
+        self.hold(bytes.len()).attach(bytes)
     }
 }
 
@@ -335,6 +266,19 @@ mod tests {
         }
         assert_eq!(many.iter().filter(|(_, close)| !close.is_cancelled()).count(), 12);
         assert!(!modest_close.is_cancelled());
+        drop(held);
+        assert_eq!(node.bytes(), 0);
+    }
+
+    #[test]
+    fn a_connection_takes_its_usage_to_the_user_of_a_sidecar() {
+        let node = Arc::default();
+        let [(greedy, _), (modest, _)] = ["sidecar"; 2].map(|name| connect(&node, name));
+        let held = greedy.hold(BACKPRESSURE_BYTES + 1);
+        greedy.charge_to(&Tenant::via("sidecar", "greedy"));
+        modest.charge_to(&Tenant::via("sidecar", "modest"));
+        assert_eq!(node.bytes(), held.bytes());
+        assert!(greedy.has_backpressure() && !modest.has_backpressure());
         drop(held);
         assert_eq!(node.bytes(), 0);
     }

@@ -4,14 +4,17 @@
 //! are also charged to all its ancestors. An account admits new work whenever it is below its
 //! limit, so it can exceed the limit by one request or response. A child account can have a
 //! *reserve*: an amount that it may use even when its parent is full.
+//!
+//! A node builds its tree in [`buffers`](super::buffers), and a sidecar builds its trees in
+//! `sidecar::budget` and `sidecar::etcd`.
 
 use bytes::Bytes;
 use paxos_ssh_interface::log::warn;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::time::Duration;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{sleep, timeout};
@@ -43,10 +46,19 @@ const OUTPUT_CHUNK_BYTES: usize = 64 << 10;
 /// The overhead charged for each response chunk, in addition to its contents.
 pub const CHUNK_OVERHEAD_BYTES: usize = 256;
 
+/// Enforces a hard limit on memory by disconnecting clients.
+pub(super) trait Evictor: Send + Sync {
+    fn evict_to_limit(&self);
+}
+
 /// Tracks the memory used by one kind of work or by one client.
 #[derive(Debug, Default)]
 pub struct Account {
-    parent: Option<Arc<Account>>,
+    /// The lock is held while `used` changes, so that `move_to` moves exactly the bytes that the
+    /// old ancestors have counted.
+    parent: RwLock<Option<Arc<Account>>>,
+    /// Called after each increase of a charge to this account.
+    evictor: Option<Weak<dyn Evictor>>,
     limit: usize,
     /// Below this usage, the account admits work even if its parent is full.
     reserve: usize,
@@ -60,20 +72,20 @@ pub struct Account {
 }
 
 /// A guard that charges bytes to an account until it is dropped.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Charge {
     account: Arc<Account>,
     bytes: usize,
 }
 
-struct Charged {
-    bytes: Vec<u8>,
+struct Charged<T> {
+    buffer: T,
     _charge: Charge,
 }
 
-impl AsRef<[u8]> for Charged {
+impl<T: AsRef<[u8]>> AsRef<[u8]> for Charged<T> {
     fn as_ref(&self) -> &[u8] {
-        &self.bytes
+        self.buffer.as_ref()
     }
 }
 
@@ -102,33 +114,75 @@ impl Account {
 
     /// Creates a child account.
     pub fn child(self: &Arc<Account>, limit: usize, reserve: usize) -> Arc<Account> {
-        Arc::new(Account { parent: Some(Arc::clone(self)), limit, reserve, ..Account::default() })
+        let parent = RwLock::new(Some(Arc::clone(self)));
+        Arc::new(Account { parent, limit, reserve, ..Account::default() })
     }
 
-    /// Returns this account, followed by its ancestors.
-    fn chain(&self) -> impl Iterator<Item = &Account> {
-        std::iter::successors(Some(self), |account| account.parent.as_deref())
+    /// Creates an account with no limit of its own, whose growth `evictor` watches.
+    pub(super) fn evictable(evictor: Weak<dyn Evictor>) -> Arc<Account> {
+        Arc::new(Account { evictor: Some(evictor), limit: usize::MAX, ..Account::default() })
+    }
+
+    fn parent(&self) -> RwLockReadGuard<'_, Option<Arc<Account>>> {
+        self.parent.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Moves this account, with its current usage, to another parent or out of the tree.
+    pub(super) fn move_to(&self, new: Option<&Arc<Account>>) {
+        let mut parent = self.parent.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(old) = &*parent {
+            old.subtract(self.used());
+        }
+        if let Some(new) = new {
+            new.add(self.used());
+        }
+        *parent = new.cloned();
+    }
+
+    fn add(&self, bytes: usize) {
+        let parent = self.parent();
+        self.used.fetch_add(bytes, Ordering::SeqCst);
+        if let Some(parent) = &*parent {
+            parent.add(bytes);
+        }
+    }
+
+    fn subtract(&self, bytes: usize) {
+        let parent = self.parent();
+        let before = self.used.fetch_sub(bytes, Ordering::SeqCst);
+        self.released.fetch_add(bytes, Ordering::Relaxed);
+        // Wake the waiters only when the usage drops below one of the two thresholds.
+        let has_passed = |mark| before >= mark && before - bytes < mark;
+        if has_passed(self.limit) || has_passed(self.reserve) {
+            self.capacity_freed.notify_waiters();
+        }
+        if let Some(parent) = &*parent {
+            parent.subtract(bytes);
+        }
     }
 
     pub(crate) fn used(&self) -> usize {
         self.used.load(Ordering::SeqCst)
     }
 
-    fn released(&self) -> usize {
+    pub(super) fn released(&self) -> usize {
         self.released.load(Ordering::Relaxed)
     }
 
     pub fn has_capacity(&self) -> bool {
         let used = self.used();
         used < self.limit
-            && (used < self.reserve || self.parent.as_ref().is_none_or(|it| it.has_capacity()))
+            && (used < self.reserve || self.parent().as_ref().is_none_or(|it| it.has_capacity()))
     }
 
     /// Waits until the account has free capacity. This method is cancel-safe.
     pub async fn wait_for_capacity(&self) {
         while !self.has_capacity() {
             // Subscribe before checking again, so that no wakeup is missed in between.
-            let again = self.chain().map(|account| Box::pin(account.capacity_freed.notified()));
+            let ancestors: Vec<_> =
+                std::iter::successors(self.parent().clone(), |it| it.parent().clone()).collect();
+            let chain = std::iter::once(self).chain(ancestors.iter().map(Arc::as_ref));
+            let again = chain.map(|account| Box::pin(account.capacity_freed.notified()));
             let again = futures::future::select_all(again);
             if !self.has_capacity() {
                 again.await;
@@ -139,7 +193,7 @@ impl Account {
     /// Charges `bytes` at once, even if the account is full.
     pub fn charge(self: &Arc<Account>, bytes: usize) -> Charge {
         let mut charge = Charge { account: Arc::clone(self), bytes: 0 };
-        charge.raise_to(bytes);
+        charge.set(bytes);
         charge
     }
 
@@ -201,7 +255,7 @@ impl Account {
     /// Waits until the client must be disconnected because it is stalled and other requests need
     /// its memory. Call this on an account created by [`Account::client`].
     pub async fn blocks_others(&self) {
-        let is_needed = || self.parent.as_ref().is_some_and(|all| all.is_waited_for());
+        let is_needed = || self.parent().as_ref().is_some_and(|all| all.is_waited_for());
         self.stalled(SMALL_BYTES, STALL_MAX, is_needed).await;
         warn!(
             "disconnected a client that was not reading its responses while others waited for \
@@ -219,35 +273,32 @@ impl Account {
 
     /// Wraps `bytes` so that the buffer stays charged until it is written and dropped.
     pub fn hold(self: &Arc<Account>, bytes: Vec<u8>) -> Bytes {
-        Bytes::from_owner(Charged {
-            _charge: self.charge(CHUNK_OVERHEAD_BYTES + bytes.capacity()),
-            bytes,
-        })
+        self.charge(CHUNK_OVERHEAD_BYTES + bytes.capacity()).attach(bytes)
     }
 }
 
 impl Charge {
-    pub fn raise_to(&mut self, bytes: usize) {
-        let more = bytes.saturating_sub(self.bytes);
-        self.account.chain().for_each(|account| _ = account.used.fetch_add(more, Ordering::SeqCst));
-        self.bytes += more;
-    }
-
-    pub(super) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn lower_by(&mut self, bytes: usize) {
-        self.bytes -= bytes;
-        for account in self.account.chain() {
-            let before = account.used.fetch_sub(bytes, Ordering::SeqCst);
-            account.released.fetch_add(bytes, Ordering::Relaxed);
-            // Wake the waiters only when the usage drops below one of the two thresholds.
-            let has_passed = |mark| before >= mark && before - bytes < mark;
-            if has_passed(account.limit) || has_passed(account.reserve) {
-                account.capacity_freed.notify_waiters();
+    /// Changes the number of charged bytes at once, even if the account is full.
+    #[inline]
+    pub fn set(&mut self, bytes: usize) {
+        let before = std::mem::replace(&mut self.bytes, bytes);
+        if bytes < before {
+            self.account.subtract(before - bytes);
+        } else if bytes > before {
+            self.account.add(bytes - before);
+            if let Some(evictor) = self.account.evictor.as_ref().and_then(Weak::upgrade) {
+                evictor.evict_to_limit();
             }
         }
+    }
+
+    /// Wraps `buffer` so that this charge lasts until the last slice of the buffer is dropped.
+    pub(super) fn attach(self, buffer: impl AsRef<[u8]> + Send + 'static) -> Bytes {
+        Bytes::from_owner(Charged { buffer, _charge: self })
     }
 
     pub fn account(&self) -> &Arc<Account> {
@@ -272,7 +323,7 @@ impl Charge {
 impl Drop for Charge {
     #[inline]
     fn drop(&mut self) {
-        self.lower_by(self.bytes);
+        self.set(0);
     }
 }
 
@@ -318,12 +369,11 @@ impl RequestBuffer<'_> {
 
     /// Returns the body, and its charge if memory was reserved for it.
     pub fn finish(mut self) -> (Vec<u8>, Option<Charge>) {
-        let charge = self.reserved.map(|reserved| {
+        if let Some(reserved) = &mut self.reserved {
             self.bytes.shrink_to_fit();
-            // Replace the reservation of the maximum size with a charge for the actual size.
-            reserved.account.charge(self.bytes.len())
-        });
-        (self.bytes, charge)
+            reserved.set(self.bytes.len());
+        }
+        (self.bytes, self.reserved)
     }
 }
 

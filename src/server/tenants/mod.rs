@@ -12,8 +12,8 @@
 //!   can never take all of them.
 //! * [`revocable`] provides permits for long-lived resources, such as streams. A permit can be
 //!   revoked if another tenant needs it.
-//! * [`memory`] implements memory limits.
-//! * [`buffers`] applies those limits to the buffers of a node's connections.
+//! * [`memory`] counts memory in a tree of accounts.
+//! * [`buffers`] gives each connection of a node an account, and limits their total.
 //! * [`activity`] records each tenant's statistics, and logs its rejected requests.
 //!
 //! Invariant: no tenant can use so much of a resource that another tenant is starved.

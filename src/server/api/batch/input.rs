@@ -9,7 +9,7 @@ use super::window::Batch;
 use crate::api::load::size::INLINE_REQUEST_BYTES_MAX;
 use crate::api::node::Backend;
 use crate::network::server::session::Stdin;
-use crate::tenants::buffers::Reservation;
+use crate::tenants::memory::Charge;
 use paxos_ssh_interface::command::words::line::ParsedCommand;
 use paxos_ssh_interface::command::words::request::{LINE_BYTES_MAX, Verb};
 use std::convert::Infallible;
@@ -30,7 +30,7 @@ struct Input<B> {
     /// Whether such a large line is waiting for a worker thread, or is being parsed there.
     is_parsing: bool,
     /// The memory reserved for a long line that is still arriving.
-    reserved: Option<Reservation>,
+    reserved: Option<Charge>,
 }
 
 /// What the reader does next.

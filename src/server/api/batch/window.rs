@@ -15,7 +15,7 @@ use crate::api::load::{self, LISTS_MAX};
 use crate::api::node::Backend;
 use crate::network::client_threads::Mailbox;
 use crate::network::server::session::Output;
-use crate::tenants::buffers::Reservation;
+use crate::tenants::memory::Charge;
 use paxos_ssh_interface::command::show::answer::{CommandResult, LineId, write_line};
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::ParsedCommand;
@@ -50,7 +50,7 @@ pub(super) struct Entry {
     bytes: usize,
     pub(super) size: Size,
     /// Charges the request and its response to the connection's memory budget.
-    pub(super) held: Reservation,
+    pub(super) held: Charge,
     /// Set while the request is waiting for the node's event loop.
     call: Option<Call>,
 }
@@ -178,11 +178,8 @@ impl<B: Backend> Batch<B> {
         if let Some(failure) = input_failure {
             self.fail(*failure);
         }
-        let held = if bytes > SMALL_BYTES {
-            self.output.holder().hold(bytes)
-        } else {
-            Reservation::default()
-        };
+        let held =
+            if bytes > SMALL_BYTES { self.output.holder().hold(bytes) } else { Charge::default() };
         let enter = |call| {
             let is_done = false;
             let result = None;

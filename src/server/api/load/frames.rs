@@ -3,7 +3,8 @@
 //! whether it is a lease renewal.
 
 use super::size::INLINE_REQUEST_BYTES_MAX;
-use crate::tenants::buffers::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::ConnectionBudget;
+use crate::tenants::memory::Charge;
 use bytes::Bytes;
 use paxos_ssh_core::store::request::Effect;
 use paxos_ssh_interface::wire::error::{Code, Failure};
@@ -18,7 +19,7 @@ const RENEWAL_BYTES_MAX: usize = 64;
 pub(in crate::api) struct Reader {
     decoder: FrameDecoder,
     /// The part of the connection's memory budget that the partially received frame occupies.
-    held: Reservation,
+    held: Charge,
 }
 
 impl Reader {

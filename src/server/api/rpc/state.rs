@@ -4,7 +4,7 @@ use super::push::{Push, Pushes};
 use crate::api::alarm::Alarm;
 use crate::api::load::{self, size::Size};
 use crate::network::server::session::Output;
-use crate::tenants::buffers::Reservation;
+use crate::tenants::memory::Charge;
 use bytes::Bytes;
 use paxos_ssh_core::store::events::Position;
 use paxos_ssh_core::store::request::Response;
@@ -124,7 +124,7 @@ pub(super) struct State {
     pub(super) is_decoding: bool,
     /// The memory charged to the connection's budget, for queued frames and unsent responses. Keys
     /// and values that a response shares with the store are not charged.
-    pub(super) held: Reservation,
+    pub(super) held: Charge,
     /// Whether more input is being processed, which means that more responses will follow.
     pub(super) has_more: bool,
     /// Whether input is paused until the channel has capacity.

@@ -24,7 +24,8 @@ use crate::network::peers::gossip::GOSSIP_SUBSYSTEM;
 use crate::network::peers::inbound::{Link, loggable};
 use crate::network::{Lane, SAMPLE_SUBSYSTEM};
 use crate::telemetry::throttle::throttled;
-use crate::tenants::buffers::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::ConnectionBudget;
+use crate::tenants::memory::Charge;
 use crate::tenants::person_name;
 use paxos_ssh_interface::log::{debug, warn};
 use paxos_ssh_interface::transport::pki::delegation::Delegation;
@@ -44,7 +45,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 /// Charges the write buffer of a user's socket to the connection's memory budget.
 #[derive(Debug)]
-struct WriteBuffer(Mutex<Reservation>);
+struct WriteBuffer(Mutex<Charge>);
 
 impl Meter for WriteBuffer {
     fn buffered(&self, bytes: usize) {

@@ -1,7 +1,8 @@
 //! A session's standard input: a bounded buffer that applies backpressure to the client.
 
 use super::session::Lifecycle;
-use crate::tenants::buffers::{ConnectionBudget, Reservation};
+use crate::tenants::buffers::ConnectionBudget;
+use crate::tenants::memory::Charge;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -40,7 +41,7 @@ struct InputBuffer {
     /// See [`Stdin::divert`].
     sink: Option<Sink>,
     /// Charges the buffered input to the connection's memory budget.
-    held: Reservation,
+    held: Charge,
 }
 
 /// A function that consumes input and returns the number of bytes that it consumed.

@@ -88,7 +88,7 @@ impl Input {
         let Some(frame) = self.body.frame().await else { return Ok(false) };
         let frame = frame.map_err(|_client_is_gone| Status::CANCELLED)?;
         frame.data_ref().into_iter().for_each(|bytes| self.splitter.push(bytes));
-        self.charge.raise_to(CALL_BYTES + self.splitter.pending());
+        self.charge.set(self.charge.bytes().max(CALL_BYTES + self.splitter.pending()));
         Ok(true)
     }
 

@@ -10,8 +10,7 @@ use crate::api::load::size::INLINE_REQUEST_BYTES_MAX;
 use crate::api::node::Backend;
 use crate::network::server::session::Stdin;
 use crate::tenants::memory::Charge;
-use paxos_ssh_interface::command::words::line::ParsedCommand;
-use paxos_ssh_interface::command::words::request::{LINE_BYTES_MAX, Verb};
+use paxos_ssh_interface::command::words::request::LINE_BYTES_MAX;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -74,7 +73,9 @@ impl<B: Backend> Input<B> {
             if line.bytes.len() > INLINE_REQUEST_BYTES_MAX {
                 (self.large, self.is_parsing) = (Some(line), true);
                 self.batch.to_reader.notify_one();
-            } else if let Some(job) = Job::new(line, self.batch.options) {
+            } else if let Some(job) =
+                Job::new(line, self.batch.options, &self.batch.executor, &self.batch.access)
+            {
                 self.batch.begin(job, self.lines.has_line());
             }
         }
@@ -106,16 +107,13 @@ fn lock<B>(input: &Mutex<Input<B>>) -> MutexGuard<'_, Input<B>> {
 /// Feeds standard input to the batch, and resumes reading after backpressure. Runs until the future
 /// is dropped.
 pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Infallible {
-    let lines = Lines::new(batch.options.raw);
-    let large = None;
-    let reserved = None;
     let input = Input {
         batch: Arc::clone(batch),
-        lines,
+        lines: Lines::new(batch.options.raw),
         burst_lines: 0,
-        large,
+        large: None,
         is_parsing: false,
-        reserved,
+        reserved: None,
     };
     let input = Arc::new(Mutex::new(input));
     let consumer = Arc::clone(&input);
@@ -152,21 +150,12 @@ pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Inf
     }
 }
 
-/// Parses a large line and checks its limits and permissions on a worker thread.
+/// Parses and checks a large line on a worker thread.
 async fn parse_large<B: Backend>(batch: &Batch<B>, line: InputLine) -> Option<Job> {
     let executor = Arc::clone(&batch.executor);
     let access = batch.access.clone();
     let options = batch.options;
     let _held = batch.output.holder().hold(line.bytes.len());
-    let parse = move || {
-        let mut job = Job::new(line, options)?;
-        if let Ok(ParsedCommand { verb: Verb::Data(args), .. }) = &job.request {
-            match executor.admit_counted(&access, &args.client_request) {
-                Ok(()) => job.is_admitted = true,
-                Err(failure) => job.request = Err(failure),
-            }
-        }
-        Some(job)
-    };
+    let parse = move || Job::new(line, options, &executor, &access);
     batch.executor.workers.run(batch.access.tenant(), parse).await
 }

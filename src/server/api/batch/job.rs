@@ -1,7 +1,10 @@
 //! Parses one input line of `paxos batch` into a request.
 
 use super::lines::InputLine;
+use crate::api::access::Access;
+use crate::api::executor::Executor;
 use crate::api::load::size;
+use crate::api::node::Backend;
 use paxos_ssh_interface::command::show::answer::LineId;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::request::{self, LINE_BYTES_MAX, Verb};
@@ -26,12 +29,7 @@ pub(in crate::api) struct BatchOptions {
 pub(super) struct Job {
     pub(super) id: LineId,
     pub(super) request: Result<ParsedCommand, Failure>,
-    /// Whether the request has already passed the checks against the request limits and against the
-    /// client's permissions.
-    pub(super) is_admitted: bool,
-    /// The text of the line if the request is a read, and `None` otherwise. When memory is short,
-    /// the batch may discard a read's response that is still waiting to be sent. It later uses this
-    /// text to run the read again.
+    /// The text of the line if the request is a read, so that the read can be repeated.
     pub(super) read: Option<Vec<u8>>,
     /// The approximate memory used by the line and its parsed request.
     pub(super) bytes: usize,
@@ -41,9 +39,15 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Parses a line. Returns `None` for a line that needs no response, such as an empty line.
-    pub(super) fn new(line: InputLine, options: BatchOptions) -> Option<Job> {
-        let (id, request) = if line.is_truncated {
+    /// Parses a line, and checks a data request against the limits and the client's permissions.
+    /// Returns `None` for a line that needs no response, such as an empty line.
+    pub(super) fn new(
+        line: InputLine,
+        options: BatchOptions,
+        executor: &Executor<impl Backend>,
+        access: &Access,
+    ) -> Option<Job> {
+        let (id, mut request) = if line.is_truncated {
             let id = request::split_id(&line.bytes).ok().and_then(|(id, _)| id);
             let message = format!("the line has more than {LINE_BYTES_MAX} bytes");
             let hint = "write large values one at a time: `paxos put KEY - < FILE`";
@@ -52,15 +56,16 @@ impl Job {
             line::parse_batch_entry(&line.bytes, options.timeout)?
         };
         let id = id.map_or(LineId::Number(line.number), LineId::Given);
-        let Err(failure) = check_input(&line, &request) else {
-            return Some(Job::of(id, request, line.bytes));
-        };
-        let input_failure = at(&format!("line {} was not run", line.number), failure.clone());
-        let job = Job::of(id, Err(failure), line.bytes);
-        Some(Job { input_failure: Some(Box::new(input_failure)), ..job })
-    }
-
-    fn of(id: LineId, request: Result<ParsedCommand, Failure>, line: Vec<u8>) -> Job {
+        let mut input_failure = None;
+        if let Err(failure) = check_input(&line, &request) {
+            let context = format!("line {} was not run", line.number);
+            input_failure = Some(Box::new(at(&context, failure.clone())));
+            request = Err(failure);
+        } else if let Ok(ParsedCommand { verb: Verb::Data(args), .. }) = &request
+            && let Err(failure) = executor.admit_counted(access, &args.client_request)
+        {
+            request = Err(failure);
+        }
         // `parts` is the memory that the parsed request needs in addition to the line.
         let (parts, is_read) = match request.as_ref().map(|request| &request.verb) {
             Ok(Verb::Data(args)) => {
@@ -69,9 +74,9 @@ impl Job {
             Ok(Verb::Status | Verb::Metrics(_) | Verb::Logs(_)) => (0, true),
             _ => (0, false),
         };
-        let bytes = line.len() + parts;
-        let read = is_read.then_some(line);
-        Job { id, request, is_admitted: false, read, bytes, input_failure: None }
+        let bytes = line.bytes.len() + parts;
+        let read = is_read.then_some(line.bytes);
+        Some(Job { id, request, read, bytes, input_failure })
     }
 }
 

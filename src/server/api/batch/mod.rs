@@ -3,8 +3,7 @@
 //! The option `window` sets how many requests may run concurrently. Memory is bounded for any
 //! input, by limits on the number of requests, their total size, and the line length. A response
 //! refers to the values in the store instead of copying them, and is formatted only when it is
-//! written. If unsent responses use too much memory, the batch discards the results of reads, and
-//! repeats each such read once all earlier responses have been written.
+//! written. [`super::load`] limits the memory of unsent responses.
 //!
 //! A request that reads or writes a key needs no async task, channel or timer of its own. (The
 //! binary protocol in [`super::rpc`] has the same design.) The work is divided as follows:

@@ -4,6 +4,7 @@
 use super::window::{Batch, Deferred, Entry};
 use crate::api::exec::get_with_lease;
 use crate::api::executor::GRACE;
+use crate::api::load::OUTPUT_BYTES;
 use crate::api::load::size::{INLINE_REQUEST_BYTES_MAX, Size};
 use crate::api::node::Backend;
 use crate::api::recipes::RecipeClient;
@@ -19,9 +20,6 @@ use paxos_ssh_interface::wire::error::Failure;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-/// Completed responses are combined into writes of about this many bytes.
-const OUTPUT_BYTES: usize = 64 << 10;
-
 impl<B: Backend> Batch<B> {
     /// Runs the commands that take several steps and therefore need an async task.
     ///
@@ -36,8 +34,8 @@ impl<B: Backend> Batch<B> {
                 let window = &mut *self.lock();
                 (window.deferred.take(), window.alarm)
             };
-            if let Some(Deferred { ticket, line, is_admitted }) = deferred.map(|it| *it) {
-                let result = self.execute(Ok(line), is_admitted);
+            if let Some(Deferred { ticket, line }) = deferred.map(|it| *it) {
+                let result = self.execute(Ok(line));
                 running.push(async move { self.complete(ticket, result.await) });
                 self.to_reader.notify_one();
             }
@@ -82,7 +80,6 @@ impl<B: Backend> Batch<B> {
     async fn execute(
         &self,
         request: Result<ParsedCommand, Failure>,
-        is_admitted: bool,
     ) -> Result<CommandResult, Failure> {
         let ParsedCommand { verb, timeout, .. } = request?;
         match verb {
@@ -92,7 +89,7 @@ impl<B: Backend> Batch<B> {
             Verb::Data(args) if matches!(args.client_request.request, Request::Get { .. }) => {
                 Box::pin(self.get(args, timeout)).await
             }
-            Verb::Data(args) if is_admitted => {
+            Verb::Data(args) => {
                 Box::pin(self.executor.run_admitted(&self.access, args, Instant::now() + timeout))
                     .await
             }
@@ -117,7 +114,6 @@ impl<B: Backend> Batch<B> {
     async fn list(&self, args: DataCommand, timeout: Duration) -> Result<CommandResult, Failure> {
         let executor = &*self.executor;
         let request = &args.client_request;
-        executor.admit_counted(&self.access, request)?;
         let _permit = self.lists.acquire().await;
         let started = Instant::now();
         let scan = args.listing().expect("the request is a list").clone();
@@ -147,19 +143,19 @@ impl<B: Backend> Batch<B> {
     /// `done` may be a read whose result was discarded to save memory. In that case, this function
     /// first executes the read again.
     async fn write_large(&self, done: Entry, mut out: Vec<u8>) -> Result<Vec<u8>, Gone> {
-        let Entry { id, mut result, read, mut held, .. } = done;
+        let Entry { id, mut result, read, .. } = done;
         if let (None, Some(line)) = (&result, &read) {
             let request = self.parse_again(line.clone()).await;
-            result = Some(self.execute(request, true).await);
-            held = self.output.holder().hold(held.bytes() + size_of(&result).own);
+            result = Some(self.execute(request).await);
         }
+        let size = size_of(&result);
+        let held = self.output.holder().hold(size.own);
         let rest = match (&result, read) {
             (Some(Ok(CommandResult::Listed(page, _))), Some(line)) if page.more => {
                 self.parse_again(line).await.ok().and_then(|command| rest_of(&command, page))
             }
             _ => None,
         };
-        let size = size_of(&result);
         let write = move || {
             result.inspect(|result| write_line(&mut out, Some(&id), result.as_ref()));
             out

@@ -11,7 +11,7 @@ use crate::api::alarm::Alarm;
 use crate::api::data;
 use crate::api::executor::{Executor, GRACE};
 use crate::api::load::size::Size;
-use crate::api::load::{self, LISTS_MAX};
+use crate::api::load::{self, LISTS_MAX, SMALL_BYTES};
 use crate::api::node::Backend;
 use crate::network::client_threads::Mailbox;
 use crate::network::server::session::Output;
@@ -21,17 +21,12 @@ use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::ParsedCommand;
 use paxos_ssh_interface::command::words::request::Verb;
 use paxos_ssh_interface::recipes::remainder;
-use paxos_ssh_interface::transport::shortcut::SHORTCUT_BYTES_MAX;
 use paxos_ssh_interface::wire::client_request::{At, Request};
 use paxos_ssh_interface::wire::error::Failure;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
-
-/// Lines and responses up to this size are not charged to the client's memory budget. The window
-/// holds a limited number of requests, so small ones cannot add up to much memory.
-const SMALL_BYTES: usize = 1024;
 
 /// The approximate size of a response, excluding its value.
 const RESPONSE_BYTES: usize = 192;
@@ -42,15 +37,14 @@ pub(super) struct Entry {
     is_done: bool,
     /// `None` while the request is running, or if the response was dropped to save memory.
     pub(super) result: Option<Result<CommandResult, Failure>>,
-    /// The input line, if the request is read-only. To save memory, a large response to a read may
-    /// be dropped before it is written. This line is then used to run the read again.
+    /// The input line if the request is a read, so that the read can be repeated.
     pub(super) read: Option<Vec<u8>>,
-    /// `bytes` is the memory used by the request. `size` is the memory used by the response, or
-    /// zero if the response is small.
+    /// The memory that the request uses, without its response.
     bytes: usize,
+    /// The size of the response in `result`.
     pub(super) size: Size,
-    /// Charges the request and its response to the connection's memory budget.
-    pub(super) held: Charge,
+    /// Charges a large request to the connection's memory budget.
+    _held: Option<Charge>,
     /// Set while the request is waiting for the node's event loop.
     call: Option<Call>,
 }
@@ -68,7 +62,6 @@ struct Call {
 pub(super) struct Deferred {
     pub(super) ticket: u64,
     pub(super) line: ParsedCommand,
-    pub(super) is_admitted: bool,
 }
 
 #[derive(Default)]
@@ -80,13 +73,15 @@ pub(super) struct Window {
     /// responses.
     line_bytes: usize,
     unsent_bytes: usize,
+    /// Charges the responses to the connection's memory budget.
+    held: Charge,
     /// A command that the runner has not picked up yet. Later input lines wait until this command
     /// has started.
     pub(super) deferred: Option<Box<Deferred>>,
     /// Whether responses are being rendered or written. No new request starts during that time.
     pub(super) is_writing: bool,
     /// Whether more input lines are waiting to start. The reader then relies on the writer to wake
-    /// it, so responses must go through the writer and not through `send_directly`.
+    /// it, so responses must go through the writer and not through `load::try_send`.
     has_more: bool,
     has_ended: bool,
     pub(super) alarm: Alarm,
@@ -101,6 +96,7 @@ impl Window {
         self.ticket += 1;
         self.line_bytes -= entry.bytes;
         self.unsent_bytes -= entry.size.total();
+        self.held.set(self.held.bytes() - entry.size.own);
         Some(entry)
     }
 
@@ -141,7 +137,7 @@ impl<B: Backend> Batch<B> {
             options,
             output: output.clone(),
             lists: Semaphore::new(LISTS_MAX),
-            window: Mutex::default(),
+            window: Mutex::new(Window { held: output.holder().hold(0), ..Window::default() }),
             to_reader: Notify::new(),
             to_runner: Notify::new(),
             to_writer: Notify::new(),
@@ -174,17 +170,16 @@ impl<B: Backend> Batch<B> {
 
     /// Starts a line's request. `has_more` says whether further lines may be waiting.
     pub(super) fn begin(self: &Arc<Self>, job: Job, has_more: bool) {
-        let Job { id, request, is_admitted, read, bytes, input_failure } = job;
+        let Job { id, request, read, bytes, input_failure } = job;
         if let Some(failure) = input_failure {
             self.fail(*failure);
         }
-        let held =
-            if bytes > SMALL_BYTES { self.output.holder().hold(bytes) } else { Charge::default() };
+        let _held = (bytes > SMALL_BYTES).then(|| self.output.holder().hold(bytes));
         let enter = |call| {
             let is_done = false;
             let result = None;
             let size = Size::default();
-            self.enter(Entry { id, is_done, result, read, bytes, size, held, call }, has_more)
+            self.enter(Entry { id, is_done, result, read, bytes, size, _held, call }, has_more)
         };
         match request {
             Ok(ParsedCommand { verb: Verb::Data(args), timeout, .. }) if self.is_direct(&args) => {
@@ -193,11 +188,11 @@ impl<B: Backend> Batch<B> {
                 let started = Instant::now();
                 let overdue = started + timeout + GRACE;
                 let ticket = enter(Some(Call { name, writes, started, overdue }));
-                self.call(ticket, args, is_admitted, started + timeout);
+                self.call(ticket, args, started + timeout);
             }
             Ok(line) => {
                 let ticket = enter(None);
-                self.lock().deferred = Some(Box::new(Deferred { ticket, line, is_admitted }));
+                self.lock().deferred = Some(Box::new(Deferred { ticket, line }));
                 self.to_runner.notify_one();
             }
             Err(failure) => self.complete(enter(None), Err(failure)),
@@ -235,19 +230,9 @@ impl<B: Backend> Batch<B> {
         window.ticket + window.entries.len() as u64 - 1
     }
 
-    /// Submits a request to the node's event loop. If `is_admitted`, its limits and permissions
-    /// have been checked already.
-    fn call(
-        self: &Arc<Self>,
-        ticket: u64,
-        args: DataCommand,
-        is_admitted: bool,
-        deadline: Instant,
-    ) {
+    /// Submits a request to the node's event loop.
+    fn call(self: &Arc<Self>, ticket: u64, args: DataCommand, deadline: Instant) {
         let DataCommand { client_request: submitted, raw, .. } = args;
-        if !is_admitted && let Err(failure) = self.executor.admit(&self.access, &submitted) {
-            return self.complete(ticket, Err(failure));
-        }
         // Use a weak reference, so that a pending request does not keep a disconnected client's
         // batch alive.
         let batch = Arc::downgrade(self);
@@ -283,7 +268,6 @@ impl<B: Backend> Batch<B> {
     /// Completes a request. Does nothing if the request has already timed out.
     pub(super) fn complete(&self, ticket: u64, result: Result<CommandResult, Failure>) {
         let window = &mut *self.lock();
-        let holder = self.output.holder();
         // A response may bypass the writer only if the writer has nothing else to do.
         let is_alone = window.entries.len() == 1
             && !(window.has_more || window.has_ended || window.is_writing);
@@ -295,36 +279,21 @@ impl<B: Backend> Batch<B> {
             self.executor.count(call.name, call.started, result.as_ref().err());
         }
         let size = result.as_ref().map(Size::of_answer).unwrap_or_default();
-        if is_alone && self.send_directly(&entry.id, &result, RESPONSE_BYTES + size.total()) {
+        let encode = |out: &mut Vec<u8>| write_line(out, Some(&entry.id), result.as_ref());
+        if is_alone && load::try_send(&self.output, RESPONSE_BYTES + size.total(), encode) {
             window.pop();
             return;
         }
-        // If memory is short, neither branch keeps a large read result, and the writer repeats the
-        // read.
+        // If the entry gets no result, the writer repeats the read.
         let may_drop = entry.read.is_some() && self.options.window > 1;
-        if size.total() <= SMALL_BYTES {
-            entry.result = Some(result);
-        } else if !(may_drop && load::is_full(window.unsent_bytes, holder)) {
+        if !(may_drop && load::must_drop(size, window.unsent_bytes, self.output.holder())) {
             window.unsent_bytes += size.total();
-            entry.held = holder.hold(entry.held.bytes() + size.own);
-            (entry.result, entry.size) = (Some(result), size);
+            window.held.set(window.held.bytes() + size.own);
+            entry.result = Some(result);
+            entry.size = size;
         }
         if index == Some(0) {
             self.to_writer.notify_one();
-        }
-    }
-
-    /// Writes a small response straight to the channel. Returns `false` if that is not possible.
-    fn send_directly(
-        &self,
-        id: &LineId,
-        result: &Result<CommandResult, Failure>,
-        bytes: usize,
-    ) -> bool {
-        self.output.has_shortcut() && bytes <= SHORTCUT_BYTES_MAX && {
-            let mut out = Vec::with_capacity(bytes);
-            write_line(&mut out, Some(id), result.as_ref());
-            out.len() <= SHORTCUT_BYTES_MAX && self.output.try_stdout(out.into())
         }
     }
 

@@ -6,8 +6,7 @@
 //! One task per channel does everything else: it batches responses, runs list requests, resumes
 //! input after backpressure, and detects a stuck driver.
 //!
-//! A channel is *full* when it has too many requests or bytes in flight. To save memory, a full
-//! channel may discard a read's response if it is large, and run that read again later.
+//! A channel is *full* when it has too many requests or bytes in flight (see [`super::load`]).
 //!
 //! Large messages are decoded and encoded on worker threads. While a large frame is being decoded
 //! or the channel is full, later frames are queued in order. Only lease renewals skip that queue.
@@ -19,7 +18,7 @@ use super::access::Access;
 use super::executor::{Executor, GRACE};
 use super::load::frames::{Reader, corrupt, is_large, is_renewal};
 use super::load::size::{self, Size};
-use super::load::{self, LISTS_MAX};
+use super::load::{self, LISTS_MAX, OUTPUT_BYTES};
 use super::node::Backend;
 use super::{data, fail, finish, send};
 use crate::network::client_threads::Mailbox;
@@ -33,7 +32,6 @@ use paxos_ssh_core::codec::DecodeError;
 use paxos_ssh_core::store::events::Events;
 use paxos_ssh_core::store::request::{Effect, Request, Response};
 use paxos_ssh_interface::command::words::request::Format;
-use paxos_ssh_interface::transport::shortcut::SHORTCUT_BYTES_MAX;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_interface::wire::rpc::{self, RequestFrame};
 use paxos_ssh_interface::wire::rpc_size;
@@ -53,12 +51,6 @@ const RENEWALS_MAX: usize = 1024;
 /// How many bytes of requests are still read and queued while the channel is full. Reading ahead
 /// lets the node find and serve a lease renewal that was sent after those requests.
 const WAITING_BYTES_MAX: usize = 2 << 20;
-
-/// Responses up to this size are never dropped: even `IN_FLIGHT_MAX` of them take little memory.
-const SMALL_REPLY_BYTES: usize = 1024;
-
-/// Completed responses are combined into writes of about this many bytes.
-const OUTPUT_BYTES: usize = 64 << 10;
 
 /// The approximate size of a response, excluding its value.
 const RESPONSE_BYTES: usize = 64;
@@ -206,14 +198,7 @@ impl<B: Backend> Calls<B> {
                 self.start(*request, frame, bytes, admitted, false, Instant::now());
             }
             Ok(Decoded::Refused(id, failure)) => {
-                let started = Instant::now();
-                let role = Handling::Plain;
-                let size = Size::default();
-                let bytes = 0;
-                let name = "txn";
-                let writes = false;
-                let overdue = None;
-                let call = Call { id, bytes, name, writes, started, overdue, role, size };
+                let call = Call::new(id, "txn", Handling::Plain, Instant::now());
                 self.end(self.enter(call, false), Err(failure));
             }
             Err(error) => self.abort(corrupt(&error)),
@@ -248,9 +233,8 @@ impl<B: Backend> Calls<B> {
         let writes = facts.writes();
         let is_poll = matches!(role, Handling::Poll(..));
         let bytes = if is_poll { 0 } else { bytes };
-        let size = Size::default();
-        let ticket =
-            self.enter(Call { id, bytes, name, writes, started, overdue, role, size }, has_more);
+        let call = Call { bytes, writes, overdue, ..Call::new(id, name, role, started) };
+        let ticket = self.enter(call, has_more);
         if is_poll && self.lock().polls > POLLS_MAX {
             let message = format!("this connection already has {POLLS_MAX} watches");
             return self.end(ticket, Err(Failure::new(Code::Busy, message, "add a connection")));
@@ -292,9 +276,7 @@ impl<B: Backend> Calls<B> {
         let is_replaced = self.lock().pushes.is_replaced(&push);
         let name = data::name(&request);
         let role = Handling::Poll(next, Some(push));
-        let overdue = Some(deadline + GRACE);
-        let size = Size::default();
-        let call = Call { id, bytes: 0, name, writes: false, started, overdue, role, size };
+        let call = Call { overdue: Some(deadline + GRACE), ..Call::new(id, name, role, started) };
         let ticket = self.enter(call, false);
         // If the client has sent a newer poll for this watch, end this one with an empty page.
         if is_replaced {
@@ -335,8 +317,7 @@ impl<B: Backend> Calls<B> {
         let state = &mut *guard;
         let Some(mut call) = state.running.remove(&ticket) else { return };
         let mut size = result.as_ref().map(Size::of).unwrap_or_default();
-        let is_too_much = size.total() > SMALL_REPLY_BYTES
-            && load::is_full(state.unsent_bytes, self.output.holder());
+        let is_too_much = load::must_drop(size, state.unsent_bytes, self.output.holder());
         match &mut call.role {
             Handling::Poll(next, push) => {
                 state.polls -= 1;
@@ -361,7 +342,9 @@ impl<B: Backend> Calls<B> {
         }
         let is_list = matches!(result, Ok(Response::Listed(_)));
         let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_paused;
-        if is_alone && !is_list && self.send_direct(&call, &result, RESPONSE_BYTES + size.shared) {
+        let bytes = RESPONSE_BYTES + size.shared;
+        let encode = |out: &mut Vec<u8>| call.put_response(&result, out);
+        if is_alone && !is_list && load::try_send(&self.output, bytes, encode) {
             state.bytes -= call.bytes;
             if state.has_queue() {
                 self.wake_task.notify_one();
@@ -381,15 +364,6 @@ impl<B: Backend> Calls<B> {
             _ => state.unsent.push_back((call, result)),
         }
         self.wake_task.notify_one();
-    }
-
-    /// Tries to send a small response without the channel's task. Returns whether it was sent.
-    fn send_direct(&self, call: &Call, result: &Result<Response, Failure>, bytes: usize) -> bool {
-        bytes <= SHORTCUT_BYTES_MAX && {
-            let mut out = Vec::with_capacity(bytes);
-            call.put_response(result, &mut out);
-            self.output.try_stdout(out.into())
-        }
     }
 
     /// Encodes and returns the next small responses. For a large response, puts a future that

@@ -43,6 +43,13 @@ pub(super) struct Call {
 }
 
 impl Call {
+    /// Creates a call that writes nothing, uses no memory, and is never overdue.
+    #[inline]
+    pub(super) fn new(id: u64, name: &'static str, role: Handling, started: Instant) -> Call {
+        let size = Size::default();
+        Call { id, bytes: 0, name, writes: false, started, overdue: None, role, size }
+    }
+
     /// Appends the frame of this request's response to `out`.
     #[inline]
     pub(super) fn put_response(&self, result: &Result<Response, Failure>, out: &mut Vec<u8>) {

@@ -12,7 +12,7 @@ use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::ClusterId;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::FuturesOrdered;
+use futures::stream::FuturesUnordered;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -54,27 +54,40 @@ impl<'a> Paced<'a> {
         mut steps: impl Iterator<Item = impl Future<Output = Result<T, Failure>>>,
         mut succeeded: impl FnMut(T),
     ) -> Result<(), Failure> {
-        let mut in_flight = FuturesOrdered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut failed: Option<Failure> = None;
-        // The window grows with each success, so that a low rate limit is noticed before many
-        // writes are waiting for it.
+        // A request's timeout includes its wait behind the others. The window therefore grows only
+        // while steps take a small part of the timeout, and shrinks on a slow link.
+        let quick = self.timeout() / 8;
         let mut window: usize = 1;
         loop {
             if failed.is_none() {
-                in_flight.extend(steps.by_ref().take(window.saturating_sub(in_flight.len())));
+                let room = window.saturating_sub(in_flight.len());
+                in_flight.extend(steps.by_ref().take(room).map(timed));
             }
-            match in_flight.next().await {
-                Some(Ok(result)) => succeeded(result),
-                Some(Err(failure)) if failed.is_none() || failure.code == Code::UnknownOutcome => {
+            let Some((result, took)) = in_flight.next().await else {
+                return failed.map_or(Ok(()), Err);
+            };
+            match result {
+                Ok(result) => succeeded(result),
+                Err(failure) if failed.is_none() || failure.code == Code::UnknownOutcome => {
                     failed = Some(failure);
                 }
-                Some(Err(_)) => {}
-                None => return failed.map_or(Ok(()), Err),
+                Err(_) => {}
             }
-            let is_throttled = self.is_throttled.load(Relaxed);
-            window = if is_throttled { 1 } else { IN_FLIGHT_MAX.min(window + 1) };
+            window = if took < quick && !self.is_throttled.load(Relaxed) {
+                IN_FLIGHT_MAX.min(window + 1)
+            } else {
+                window.div_ceil(2)
+            };
         }
     }
+}
+
+/// Returns the result of `step`, and how long it took.
+async fn timed<T>(step: impl Future<Output = T>) -> (T, Duration) {
+    let started = tokio::time::Instant::now();
+    (step.await, started.elapsed())
 }
 
 impl KvClient for Paced<'_> {
@@ -131,15 +144,16 @@ mod tests {
     use super::*;
     use std::cell::Cell;
 
-    struct Unused;
+    /// A client that only supplies its timeout.
+    struct Timeout(Duration);
 
-    impl KvClient for Unused {
+    impl KvClient for Timeout {
         fn send(&self, _: Request, _: Duration) -> PendingResponse<'_> {
-            unreachable!("the steps of this test send nothing")
+            unreachable!("the steps of these tests send nothing")
         }
 
         fn timeout(&self) -> Duration {
-            Duration::ZERO
+            self.0
         }
     }
 
@@ -158,14 +172,30 @@ mod tests {
                 Err(Failure::new(code, "failed", "retry"))
             };
             let mut succeeded = 0;
+            let client = Timeout(Duration::from_hours(1));
             let steps = (0..100).map(&step);
-            let result = Paced::new(&Unused).run_all(steps, |()| succeeded += 1).await;
+            let result = Paced::new(&client).run_all(steps, |()| succeeded += 1).await;
             let started = started.get();
-            assert_eq!(started, refused + IN_FLIGHT_MAX.min(refused + 1));
+            assert!(started <= refused + 2 * IN_FLIGHT_MAX, "{started} started");
             let (code, failed) =
                 if started > refused + 3 { (Code::UnknownOutcome, 2) } else { (Code::Busy, 1) };
             assert_eq!(result.unwrap_err().code, code);
             assert_eq!(succeeded, started - failed);
         }
+    }
+
+    #[tokio::test]
+    async fn slow_steps_run_one_at_a_time() {
+        let client = Timeout(Duration::from_millis(6));
+        let running = Cell::new(0);
+        let step = async |_| {
+            running.set(running.get() + 1);
+            tokio::time::sleep(client.timeout() / 3).await;
+            assert_eq!(running.replace(0), 1);
+            Ok(())
+        };
+        let mut succeeded = 0;
+        Paced::new(&client).run_all((0..10).map(&step), |()| succeeded += 1).await.unwrap();
+        assert_eq!(succeeded, 10);
     }
 }

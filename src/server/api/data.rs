@@ -12,6 +12,7 @@ use super::refusals::{RequestSummary, refused};
 use crate::node::state::events::RequestError;
 use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_core::store::request::{Effect, Request, Response};
+use paxos_ssh_core::store::sessions::ClientSequence;
 use paxos_ssh_core::store::txn::Txn;
 use paxos_ssh_interface::command::show::answer::not_found;
 use paxos_ssh_interface::command::words::data;
@@ -57,11 +58,10 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
         done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
     ) {
-        // A permission check has passed by now. Without its writes, it does not need the log.
-        if let Request::Txn { txn, .. } = &request
-            && txn.is_permission_check()
-        {
-            request = Request::txn(Txn { compares: txn.compares.clone(), ..Txn::default() });
+        let as_read = without_checked_writes(&request, request_id.as_deref());
+        let is_permission_check = as_read.is_some();
+        if let Some(read) = as_read {
+            request = read;
             request_id = None;
         }
         let node = self.backend();
@@ -100,7 +100,7 @@ impl<B: Backend> Executor<B> {
                 // `attempt` only selects the error's hint, which for a read suggests
                 // `--consistency`.
                 let is_query = matches!(facts.effect, Effect::Query(_));
-                let is_read = is_query && subject.is_about_keys();
+                let is_read = is_query && subject.is_about_keys() && !is_permission_check;
                 let attempt = if is_read { Attempt::Read } else { Attempt::Other };
                 // The outer error comes from the node, and the inner one is the store's refusal.
                 let reply = move |result| {
@@ -176,6 +176,20 @@ impl<B: Backend> Executor<B> {
         self.count(name, started, result.as_ref().err());
         result
     }
+}
+
+/// Turns a permission check that has passed into a read, which does not need the log. Returns `None`
+/// for other requests, and for the first request of a client's session, which opens that session.
+#[inline]
+fn without_checked_writes(request: &Request, request_id: Option<&str>) -> Option<Request> {
+    let Request::Txn { txn, .. } = request else { return None };
+    if !txn.is_permission_check() || !txn.may_write() {
+        return None;
+    }
+    if request_id.and_then(ClientSequence::parse).is_some_and(|id| id.sequence == 0) {
+        return None;
+    }
+    Some(Request::txn(Txn { compares: txn.compares.clone(), ..Txn::default() }))
 }
 
 /// Returns whether a request needs an async task. This is the case for:

@@ -72,7 +72,9 @@ impl Rates {
     pub(super) fn charge(&mut self, tenant: &Tenant, request: &Request, work: u64, now: Duration) {
         // Each key that the request writes counts as one write, and every request as at least one.
         let mut keys = 0;
-        request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));
+        if !matches!(request, Request::Txn { txn, .. } if txn.is_permission_check()) {
+            request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));
+        }
         let writes = keys.max(1) + work / WORK_PER_WRITE;
         let bytes = request.bytes() as u64;
         let time = |amount: u64, rate: Option<u64>| {

@@ -154,7 +154,7 @@ impl KeyManager<'_> {
         on_step: StepCallback<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
         let _exclusive = ClusterLock::leaving_out(self.cluster, REPAIR, self.left_out)?;
-        if !repair.trust.dropped.is_empty() {
+        if repair.trust.changes(CaRole::Host) || repair.trust.changes(CaRole::Operator) {
             super::sidecars::forget_deliveries(self.cluster, issuer.keys())?;
         }
         on_step(&format!("sign trust bundle {}", repair.trust.epoch()))?;

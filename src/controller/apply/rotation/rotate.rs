@@ -257,9 +257,6 @@ impl KeyManager<'_> {
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
         issuer.merge()?;
-        if role == CaRole::Operator {
-            sidecars::forget_deliveries(self.cluster, issuer.keys())?;
-        }
         self.continue_rotation(&mut issuer, role, Goal::Undone, false, on_step)
     }
 
@@ -273,6 +270,11 @@ impl KeyManager<'_> {
         has_paused: bool,
         on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
+        let is_returning =
+            matches!(issuer.keys().phase(role)?, Phase::Returning | Phase::DroppingNew);
+        if role == CaRole::Operator && (goal == Goal::Undone || is_returning) {
+            sidecars::forget_deliveries(self.cluster, issuer.keys())?;
+        }
         let mut people = Vec::new();
         let mut delivered = Vec::new();
         let mut holders = Holders::default();

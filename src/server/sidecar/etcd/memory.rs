@@ -18,7 +18,10 @@ pub(super) struct Limits {
     pub(super) connection: usize,
 }
 
+/// The memory for calls in progress. Further calls fail with `too many requests`.
 pub(super) const REQUESTS: Limits = Limits { sidecar: 256 << 20, connection: 96 << 20 };
+
+/// The memory for responses that clients have not read. No more are produced while it is full.
 pub(super) const RESPONSES: Limits = Limits { sidecar: 128 << 20, connection: 32 << 20 };
 
 /// The memory that each user may use even when the sidecar's account is full. It is enough for a

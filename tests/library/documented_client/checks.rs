@@ -34,7 +34,8 @@ macro_rules! async_functions {
     )*};
 }
 
-/// Accesses these fields. The struct may have more: programs cannot build it.
+/// Accesses these fields. The struct may have more: programs that follow the manual do not
+/// build it.
 macro_rules! fields {
     ($type:ty { $($field:tt: $field_type:ty),* }) => {
         const _: fn($type) = |value| {

@@ -54,7 +54,7 @@ fn warn_about_cas(one: &SidecarFacts, plan: &mut Plan) {
     let wanted = one.program.1.as_ref().ok().map(|program| &program.sum);
     let changes =
         !found.is_current || (found.program.as_ref() != wanted && one.kept_binary.is_none());
-    for warning in found.ca_warnings.iter().flatten().filter(|it| it.refuses_all || changes) {
+    for warning in found.ca_warnings.iter().filter(|it| it.refuses_all || changes) {
         plan.notes.push(format!("sidecar {}: warning: {}", one.sidecar.name(), warning.message));
     }
 }

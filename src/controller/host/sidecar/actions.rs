@@ -130,7 +130,7 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
     found.installed_clusters = installed::clusters().into_iter().map(|it| it.name).collect();
     let recorded = copies::recorded(paths)?;
     found.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;
-    found.ca_warnings = Some(client_cas::inspect(&found));
+    found.ca_warnings = client_cas::inspect(&found);
 
     let read = |name| unless_missing(fs::read_to_string(paths.file(name)));
     for name in SENT {
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_group_is_read_from_a_comment_only_after_an_older_agent() {
+    fn the_group_is_read_from_the_settings() {
         let folder = tempfile::tempdir().unwrap();
         let directory = folder.path().join("sidecar");
         fs::create_dir(&directory).unwrap();
@@ -310,28 +310,21 @@ mod tests {
             supervised: false,
         };
         let group = || inspect(&paths, None).unwrap().group().map(str::to_owned);
-        let older_agent_writes = |text| fs::write(paths.file(paths::SETTINGS), text).unwrap();
+        let write = |text| fs::write(paths.file(paths::SETTINGS), text).unwrap();
+        let setup = Setup { group: Some("web".into()), ..Setup::default() };
 
-        older_agent_writes("# The sockets belong to the group ops.\n");
-        assert_eq!(group().as_deref(), Some("ops"));
-
-        let setup = Setup {
-            settings: "# Any other comment.\n".into(),
-            group: Some("web".into()),
-            needs_token: false,
-            copies: Default::default(),
-            users: None,
-        };
-        service::write_settings(&Confined::open_own(&directory).unwrap(), &setup).unwrap();
+        write("# The sockets belong to the group web.\n");
         assert_eq!(group().as_deref(), Some("web"));
         assert!(!inspect(&paths, None).unwrap().changes_group(&setup));
 
-        older_agent_writes("# The sockets belong to the group db.\n");
+        write("# The sockets belong to the group db.\n");
         assert_eq!(group().as_deref(), Some("db"));
         assert!(inspect(&paths, None).unwrap().changes_group(&setup));
-        older_agent_writes("");
+        write("");
         assert_eq!(group(), None);
 
+        // The agent of 0.6.0 also recorded the group in a file.
+        fs::write(paths.file(".sidecar.yaml.group"), "{}").unwrap();
         remove_known(Confined::open(&directory), &[paths::SETTINGS]).unwrap();
         assert!(!directory.exists(), "the record was left behind");
     }

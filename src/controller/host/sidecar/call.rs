@@ -22,8 +22,8 @@ pub const SUPERVISED_SIDECAR: &str = "become-sidecar";
 /// The start of a comment line in the sidecar's settings file. The rest of the line is the Unix
 /// group that owns the sockets.
 ///
-/// `paxos-ctl` 0.6.0 writes this line too. If it were missing, that release would treat the
-/// settings file as outdated and restart the sidecar.
+/// This line is the only record of the group. Its text must not change, or every deployment would
+/// treat the installed settings as outdated and restart the sidecar.
 pub(crate) const GROUP_COMMENT: &str = "# The sockets belong to the group ";
 
 /// Maps file names to file contents.
@@ -89,17 +89,6 @@ pub struct Setup {
     pub(crate) users: Option<String>,
 }
 
-/// Records the Unix group with which the agent started a sidecar.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GroupRecord {
-    /// The `group` from the [`Setup`].
-    pub(crate) group: Option<String>,
-    /// The contents of the settings file when the sidecar was started. If the file now differs from
-    /// this copy, the record is stale. That happens when an older agent, which does not update the
-    /// record, has replaced the file.
-    pub(crate) settings: String,
-}
-
 /// The state of a sidecar on its host. Each task fills in only the fields that are relevant to it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -124,11 +113,7 @@ pub struct SidecarState {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sources: Option<BTreeMap<String, PathBuf>>,
     /// The warnings about the client CA file.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) ca_warnings: Option<Vec<CaWarning>>,
-    /// The recorded group. The record may be missing or stale, so use [`SidecarState::group`]
-    /// instead of this field.
-    pub(crate) group_record: Option<GroupRecord>,
+    pub(crate) ca_warnings: Vec<CaWarning>,
     /// The sidecar's own status report, or `None` if it does not respond.
     pub(crate) report: Option<Report>,
     /// The output of `uname -m`, for an SSH host.
@@ -176,13 +161,8 @@ impl SidecarState {
     /// Returns the Unix group that owns the sockets and the token file, or `None` for the sidecar's
     /// own group.
     pub(crate) fn group(&self) -> Option<&str> {
-        let settings = self.settings.as_ref()?;
-        match &self.group_record {
-            Some(record) if record.settings == *settings => record.group.as_deref(),
-            _ => settings
-                .lines()
-                .find_map(|line| line.strip_prefix(GROUP_COMMENT)?.strip_suffix('.')),
-        }
+        let mut lines = self.settings.as_ref()?.lines();
+        lines.find_map(|line| line.strip_prefix(GROUP_COMMENT)?.strip_suffix('.'))
     }
 
     /// Returns whether `setup` gives an installed sidecar a different Unix group.
@@ -212,21 +192,20 @@ mod tests {
         assert_eq!(tasks, [Task::Stop, Task::Restart]);
     }
 
-    /// The value of `group_record` is also the content of a file on the sidecar's host.
     #[test]
     fn the_state_keeps_its_format() {
-        let sample = r#"{
-            "settings": "s",
+        let sample = r##"{
+            "settings": "# The sockets belong to the group apps.\n",
             "group_record": {"group": "apps", "settings": "s"},
             "sources": {"ca": "/etc/ca.pem"},
             "ca_warnings": [{"message": "m", "refuses_all": true}],
             "report": {"serial": 7, "tls_checksums": {"ca": 9}},
             "supports_stop": true
-        }"#;
+        }"##;
         let state: SidecarState = serde_json::from_str(sample).unwrap();
         assert_eq!((state.group(), state.supports_stop), (Some("apps"), true));
         assert_eq!(state.sources.unwrap()["ca"].to_str(), Some("/etc/ca.pem"));
-        assert!(state.ca_warnings.unwrap()[0].refuses_all);
+        assert!(state.ca_warnings[0].refuses_all);
         let report = state.report.unwrap();
         assert_eq!((report.serial, report.tls_checksums["ca"]), (Some(7), 9));
     }

@@ -17,12 +17,6 @@ use std::path::{Path, PathBuf};
 pub(crate) const ACCOUNT: &str = "paxos-sidecar";
 
 pub(crate) const SETTINGS: &str = "sidecar.yaml";
-/// The file that records the sidecar's Unix group, as a [`GroupRecord`](super::call::GroupRecord).
-///
-/// Older releases do not know about this file, but should still delete it when they remove a
-/// sidecar. Its name therefore matches `.sidecar.yaml.*`, the pattern of the temporary files that
-/// they delete.
-pub(crate) const GROUP_RECORD: &str = ".sidecar.yaml.group";
 pub(crate) const SSH_CONFIG: &str = "ssh_config";
 pub(crate) const KNOWN_HOSTS: &str = "known_hosts";
 pub(crate) const KEY: &str = "key";

@@ -1,9 +1,9 @@
 //! Runs a sidecar as a service on this host, and sets up its account, access token and systemd
 //! unit.
 
-use super::call::{GroupRecord, SUPERVISED_SIDECAR, Setup, SidecarState};
+use super::call::{SUPERVISED_SIDECAR, Setup, SidecarState};
 use super::copies;
-use super::paths::{ACCOUNT, GROUP_RECORD, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
+use super::paths::{ACCOUNT, LOG, PID, SETTINGS, SidecarPaths, TOKEN};
 use crate::host::agent::background::Daemon;
 use crate::host::agent::command_link::CommandLink;
 use crate::host::agent::logind;
@@ -71,7 +71,7 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
     // The sidecar's Unix group can read the access token. If the group changes, replace the token,
     // because members of the old group may have copied it.
     //
-    // `write_settings` must record the new group before that group gets read access. If this
+    // The settings must record the new group before that group gets read access. If this
     // function is interrupted, the next deployment can then still tell which group may know the
     // token.
     let makes_token = if directory.has(TOKEN)? { changes_group } else { setup.needs_token };
@@ -80,7 +80,7 @@ pub(crate) fn restart(paths: &SidecarPaths, setup: &Setup) -> io::Result<()> {
         directory.write(TOKEN, format!("{token}\n").as_bytes(), 0o600)?;
     }
     copies::replace(paths, setup, &contents)?;
-    write_settings(&directory, setup)?;
+    directory.write(SETTINGS, setup.settings.as_bytes(), 0o644)?;
     if let Some(account) = account
         && directory.has(TOKEN)?
     {
@@ -100,18 +100,10 @@ pub(super) fn update_command(paths: &SidecarPaths) {
     }
 }
 
-/// Reads the sidecar's settings file, and the file that records its Unix group. All other fields of
-/// the result have their default values.
+/// Reads the sidecar's settings file. All other fields of the result have their default values.
 pub(super) fn read_settings(paths: &SidecarPaths) -> io::Result<SidecarState> {
-    let read = |name| unless_missing(fs::read_to_string(paths.file(name)));
-    let group_record = read(GROUP_RECORD)?.and_then(|text| serde_json::from_str(&text).ok());
-    Ok(SidecarState { settings: read(SETTINGS)?, group_record, ..SidecarState::default() })
-}
-
-pub(super) fn write_settings(directory: &Confined, setup: &Setup) -> io::Result<()> {
-    let record = GroupRecord { group: setup.group.clone(), settings: setup.settings.clone() };
-    directory.write(GROUP_RECORD, &serde_json::to_vec(&record)?, 0o644)?;
-    directory.write(SETTINGS, setup.settings.as_bytes(), 0o644)
+    let settings = unless_missing(fs::read_to_string(paths.file(SETTINGS)))?;
+    Ok(SidecarState { settings, ..SidecarState::default() })
 }
 
 /// Stops the sidecar if it is running, and starts it with the files that it already has.

@@ -2,8 +2,8 @@
 
 use super::checksum::Checksums;
 use super::found::{FileState, OtherBinary};
+use super::process::ps;
 use super::protocol::Digest;
-use super::ps;
 use paxos_ssh_interface::wire::build::Build;
 use std::collections::HashMap;
 use std::fs;

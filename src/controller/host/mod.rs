@@ -52,7 +52,6 @@ pub(crate) mod probed;
 pub mod process;
 pub(crate) mod program;
 pub mod protocol;
-mod ps;
 pub mod reach;
 pub(crate) mod release;
 pub mod remains;

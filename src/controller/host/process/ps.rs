@@ -3,39 +3,39 @@
 //! It uses only output columns that both macOS and Linux's procps support, so that it can be tested
 //! on Linux.
 
-use super::reach::child::ignoring_sigint;
+use crate::host::reach::child::ignoring_sigint;
 use std::process::Stdio;
 use std::time::Duration;
 
 /// Whether this platform must use `ps` instead of `/proc`.
-pub(super) const IS_NEEDED: bool = !cfg!(target_os = "linux");
+pub(crate) const IS_NEEDED: bool = !cfg!(target_os = "linux");
 
 /// A running process.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct PsEntry {
-    pub(super) pid: u32,
-    pub(super) user: u32,
+pub(crate) struct PsEntry {
+    pub(crate) pid: u32,
+    pub(crate) user: u32,
     /// The time since the process started, in whole seconds.
-    pub(super) age: Duration,
+    pub(crate) age: Duration,
     /// The process's arguments, each terminated by NUL as in `/proc/PID/cmdline`.
-    pub(super) args: Vec<u8>,
+    pub(crate) args: Vec<u8>,
 }
 
 impl PsEntry {
-    pub(super) fn program(&self) -> &[u8] {
+    pub(crate) fn program(&self) -> &[u8] {
         self.args.split(|byte| *byte == 0).next().unwrap_or_default()
     }
 }
 
 /// Looks up process `pid`. Returns `None` if it has exited.
-pub(super) fn find(pid: u32) -> Option<PsEntry> {
+pub(crate) fn find(pid: u32) -> Option<PsEntry> {
     list(&["-p", &pid.to_string()])?.pop()
 }
 
 /// Returns the pids of processes that may be nodes or sidecars, because the name of their program
 /// ends in `paxos`. Returning all pids would be slow, because the caller runs `ps` again for each
 /// pid.
-pub(super) fn paxos_pids() -> Option<Vec<u32>> {
+pub(crate) fn paxos_pids() -> Option<Vec<u32>> {
     let mut all = list(&["-A"])?;
     all.retain(|process| process.program().ends_with(b"paxos"));
     Some(all.iter().map(|process| process.pid).collect())

@@ -7,8 +7,10 @@
 //! through the pidfd. Where pidfds are unavailable (macOS, and Linux before 5.3), the check is made
 //! immediately before the signal is sent.
 
+pub(super) mod ps;
+
+use super::system;
 use super::wait::{becomes_true, poll_until};
-use super::{ps, system};
 use paxos_ssh_interface::transport::pki::no_follow;
 use procfs_core::FromRead;
 use procfs_core::process::{Stat, StatFlags};

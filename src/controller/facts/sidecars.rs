@@ -7,8 +7,7 @@
 use super::cluster::Cluster;
 use crate::desired::sidecars::{SidecarHost, key_name};
 use crate::host::connection::Connection;
-use crate::host::interface::{Host, unexpected};
-use crate::host::protocol::{Answer, Call};
+use crate::host::interface::Host;
 use crate::host::sidecar::call::{SidecarCall, SidecarState, Task};
 use crate::host::sidecar::paths::SidecarPaths;
 use crate::keys::ClusterKeys;
@@ -42,9 +41,8 @@ pub(crate) struct Record {
 /// A sidecar that is in the inventory, is installed, or both.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sidecar {
-    /// How to reach the host. The inventory takes precedence over the record.
-    pub(crate) connection: Connection,
-    /// The locations of the sidecar's files. The record takes precedence over the inventory.
+    /// The sidecar's host and the locations of its files. For the connection, the inventory takes
+    /// precedence over the record. For the locations, the record takes precedence.
     pub paths: SidecarPaths,
     /// The sidecar's entry in the inventory, or `None` if the inventory does not list it.
     pub wanted: Option<SidecarHost>,
@@ -122,19 +120,21 @@ impl Sidecar {
         let mut all = Vec::new();
         for host in cluster.topology.sidecars.clone() {
             let record = positions.get(&host.name).and_then(|at| records[*at].take());
-            let wanted = || SidecarPaths {
-                name: host.name.clone(),
-                cluster: cluster.topology.cluster.clone(),
-                directory: host.directory.clone(),
-                supervised: host.connection != Connection::Local,
-            };
-            let paths = record.as_ref().map_or_else(wanted, |record| record.paths.clone());
             let connection = host.connection.clone();
-            all.push(Sidecar { connection, paths, wanted: Some(host), record });
+            let paths = match &record {
+                Some(record) => SidecarPaths { connection, ..record.paths.clone() },
+                None => SidecarPaths {
+                    name: host.name.clone(),
+                    cluster: cluster.topology.cluster.clone(),
+                    directory: host.directory.clone(),
+                    supervised: connection != Connection::Local,
+                    connection,
+                },
+            };
+            all.push(Sidecar { paths, wanted: Some(host), record });
         }
         all.extend(records.into_iter().flatten().map(|record| Sidecar {
-            connection: record.connection.clone(),
-            paths: record.paths.clone(),
+            paths: SidecarPaths { connection: record.connection.clone(), ..record.paths.clone() },
             wanted: None,
             record: Some(record),
         }));
@@ -182,15 +182,7 @@ impl Sidecar {
         let recorded = self.record.as_ref().map(|record| record.owner.clone());
         // The host may hold either the `owner` file for the current keys or the recorded one.
         let owners = keys.map(|keys| self.owner(keys)).into_iter().chain(recorded).collect();
-        let connection = self.connection.clone();
-        let paths = self.paths.clone();
-        let call = Call::Sidecar(SidecarCall { connection, paths, owners, action }.into());
-        let (paths, what) = call.subject();
-        match host.call(call)? {
-            Answer::Sidecar(found) => Ok(*found),
-            Answer::Refused(failure) => Err(failure),
-            response => Err(unexpected(&paths, what, &response).into()),
-        }
+        host.manage_sidecar(SidecarCall { paths: self.paths.clone(), owners, action })
     }
 
     /// Reads the sidecar's installed files, settings and users from its host. These are the same
@@ -214,7 +206,7 @@ impl Sidecar {
         keys: &ClusterKeys,
         change: impl FnOnce(&mut Record),
     ) -> Result<(), Failure> {
-        let connection = self.connection.clone();
+        let connection = self.paths.connection.clone();
         let paths = self.paths.clone();
         let mut record = match self.record.clone() {
             Some(record) => Record { connection, ..record },

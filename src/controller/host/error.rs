@@ -1,8 +1,8 @@
 //! The error type for operations on a host, and its encoding in the responses of the agent (the
 //! controller's helper process on that host).
 
-use super::NodePaths;
 use super::protocol::Answer;
+use super::service::Service;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use thiserror::Error;
 
@@ -14,7 +14,7 @@ pub(crate) const NEEDS_ROOT: &str = "set ansible_become: true to install with su
 #[derive(Debug, Error)]
 #[error("{node}: cannot {what}: {reason}")]
 pub struct HostError {
-    /// The name of the affected node.
+    /// The name of the affected node or sidecar.
     pub node: String,
     /// The operation that failed, as a verb phrase such as "write the file". The error message puts
     /// "cannot" in front of it.
@@ -28,13 +28,13 @@ pub struct HostError {
 }
 
 impl HostError {
-    pub(crate) fn new(
-        paths: &NodePaths,
+    pub(crate) fn new<'a>(
+        service: impl Into<Service<'a>>,
         what: impl Into<String>,
         reason: impl Into<String>,
         hint: impl Into<String>,
     ) -> HostError {
-        let node = paths.node.clone();
+        let node = service.into().name();
         let what = what.into();
         HostError { node, what, reason: reason.into(), hint: hint.into(), is_disk_full: false }
     }
@@ -48,10 +48,10 @@ impl From<HostError> for Answer {
 
 impl Answer {
     /// Converts [`Answer::Failed`] back into a `HostError`. Returns any other response unchanged.
-    pub(crate) fn into_result(self, paths: &NodePaths) -> Result<Answer, HostError> {
+    pub(crate) fn into_result(self, service: Service<'_>) -> Result<Answer, HostError> {
         let Answer::Failed { what, reason, hint, is_disk_full } = self else { return Ok(self) };
         let hint = paxos_ssh_interface::advice::decode(&hint);
-        Err(HostError { is_disk_full, ..HostError::new(paths, what, reason, hint) })
+        Err(HostError { is_disk_full, ..HostError::new(service, what, reason, hint) })
     }
 }
 
@@ -64,6 +64,7 @@ impl From<HostError> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::NodePaths;
     use crate::host::agent::local::context;
     use std::io::{self, ErrorKind};
     use std::path::Path;
@@ -77,7 +78,8 @@ mod tests {
             (ErrorKind::ReadOnlyFilesystem, "/d/No space left is read-only", false),
         ] {
             let error = context(&paths, "write", Err::<(), _>(io::Error::new(kind, message)));
-            let received = Answer::from(error.unwrap_err()).into_result(&paths).unwrap_err();
+            let received =
+                Answer::from(error.unwrap_err()).into_result(Service::Node(&paths)).unwrap_err();
             assert_eq!(received.is_disk_full, expected, "{message}");
         }
     }

@@ -54,7 +54,7 @@ impl Examined {
         let answered = wall_clock();
         match response {
             Answer::Probed(probed) => Ok(Examined { probed: *probed, asked, answered }),
-            response => Err(failed(unexpected(paths, "inspect the host", &response))),
+            response => Err(failed(unexpected(&paths.node, "inspect the host", &response))),
         }
     }
 }

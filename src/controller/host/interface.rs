@@ -14,10 +14,11 @@ use super::lock::{Busy, LockOwner};
 use super::probed::{Dial, Dialled};
 use super::protocol::{Answer, Call};
 use super::remains::Remains;
-use super::sidecar::paths::SidecarPaths;
+use super::service::Service;
+use super::sidecar::call::{SidecarCall, SidecarState};
 use super::{Halt, Halted, HostState, NodePaths, Wanted, release};
 use paxos_ssh_interface::command::show::report::StatusReport;
-use paxos_ssh_interface::wire::error::REPORT_DEFECT;
+use paxos_ssh_interface::wire::error::{Failure, REPORT_DEFECT};
 use std::path::{Path, PathBuf};
 
 /// Describes [`Host::fetch_executable`] in error and progress messages.
@@ -28,19 +29,9 @@ pub trait Host: Send + Sync {
     /// Executes a call on the host and returns the response.
     fn call(&self, call: Call) -> Result<Answer, HostError>;
 
-    /// Installs the local file `source` as the node's executable.
-    fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError>;
-
-    /// Installs the local file `source` as a sidecar's executable. A running sidecar keeps using
+    /// Installs the local file `source` as the service's executable. A running process keeps using
     /// the old executable until it restarts.
-    fn receive_for_sidecar(
-        &self,
-        at: &Connection,
-        paths: &SidecarPaths,
-        source: &Path,
-    ) -> Result<(), HostError> {
-        self.receive_executable(&paths.as_node(at), source)
-    }
+    fn upload(&self, service: Service<'_>, source: &Path) -> Result<(), HostError>;
 
     /// Downloads the node's executable to a local file. Prefers the executable of the `running`
     /// process, and falls back to the installed file.
@@ -79,27 +70,48 @@ pub trait Host: Send + Sync {
 
 /// Makes a call and extracts the value from the expected response variant.
 macro_rules! ask {
-    ($host:expr, $call:expr, $answer:pat => $value:expr) => {{
+    ($host:expr, $call:expr, $($answer:pat => $value:expr),+) => {{
         let call = $call;
-        let (paths, what) = call.subject();
+        let (service, what) = call.subject();
+        let name = service.name();
         match $host.call(call)? {
-            $answer => Ok($value),
-            answer => Err(unexpected(&paths, what, &answer)),
+            $($answer => Ok($value),)+
+            answer => Err(unexpected(&name, what, &answer)),
         }
     }};
 }
 
 /// Returns the error for a response whose type does not match the call.
-pub(crate) fn unexpected(
-    paths: &NodePaths,
-    what: impl Into<String>,
-    response: &Answer,
-) -> HostError {
-    let reason = format!("unexpected response from the agent: {response:?}");
-    HostError::new(paths, what, reason, REPORT_DEFECT)
+pub(crate) fn unexpected(name: &str, what: impl Into<String>, response: &Answer) -> HostError {
+    HostError {
+        node: name.to_owned(),
+        what: what.into(),
+        reason: format!("unexpected response from the agent: {response:?}"),
+        hint: REPORT_DEFECT.to_owned(),
+        is_disk_full: false,
+    }
 }
 
 impl dyn Host + '_ {
+    /// Calls [`Host::upload`] for a node or a sidecar.
+    pub fn receive_executable<'a>(
+        &self,
+        service: impl Into<Service<'a>>,
+        source: &Path,
+    ) -> Result<(), HostError> {
+        self.upload(service.into(), source)
+    }
+
+    /// Executes a task for a sidecar.
+    pub(crate) fn manage_sidecar(&self, call: SidecarCall) -> Result<SidecarState, Failure> {
+        ask!(
+            self,
+            Call::Sidecar(call.into()),
+            Answer::Sidecar(found) => Ok(*found),
+            Answer::Refused(failure) => Err(failure)
+        )?
+    }
+
     /// Inspects the node's files and process without changing anything.
     pub fn find(&self, paths: &NodePaths, wanted: &Wanted<'_>) -> Result<HostState, HostError> {
         let program =

@@ -15,6 +15,7 @@
 //! File locations:
 //!
 //! * [`NodePaths`] and [`names`] give the paths of a node's files.
+//! * [`service`] describes a node or a [`sidecar`] to the code that serves both.
 //! * [`system`] defines the system-wide layout, and [`unit`](mod@unit) defines the systemd unit.
 //! * [`pod`] defines the layout in Kubernetes.
 //!
@@ -56,6 +57,7 @@ pub mod reach;
 pub(crate) mod release;
 pub mod remains;
 pub(crate) mod remove;
+pub mod service;
 pub mod sidecar;
 pub mod started;
 pub mod system;
@@ -67,7 +69,6 @@ use connection::Connection;
 use found::{FileState, OtherBinary, PortHolder};
 use paxos_ssh_interface::files::home_path;
 use paxos_ssh_interface::transport::pki::no_follow::{self, Confined};
-use process::Identity;
 use serde::{Deserialize, Serialize};
 use started::Outdated;
 use std::path::{Path, PathBuf};
@@ -294,16 +295,6 @@ impl NodePaths {
     pub(crate) fn program_sources(&self, running: Option<u32>) -> Vec<PathBuf> {
         let of_process = running.map(|pid| PathBuf::from(format!("/proc/{pid}/exe")));
         of_process.into_iter().chain([self.executable()]).collect()
-    }
-
-    /// Returns the attributes that identify the node's process.
-    pub fn identity(&self) -> Identity {
-        Identity {
-            executable: self.executable(),
-            any_version: matches!(self.layout, Layout::System { .. }),
-            settings: self.path(names::SETTINGS),
-            pid_file: self.path(names::PID),
-        }
     }
 }
 

@@ -10,6 +10,7 @@ use super::found::PortHolder;
 use super::lock::{Busy, LockOwner};
 use super::probed::{Dial, Dialled, Probed};
 use super::remains::Remains;
+use super::service::Service;
 use super::sidecar::call::{SidecarCall, SidecarState};
 use super::{Halt, Halted, HostState, NodePaths, names};
 use paxos_ssh_interface::files::home_path;
@@ -141,12 +142,12 @@ pub enum Call {
 }
 
 impl Call {
-    /// Returns the target node and a description of the operation. The description is a verb phrase
+    /// Returns the target and a description of the operation. The description is a verb phrase
     /// such as "start it", for use in an error message such as "cannot start it".
-    pub fn subject(&self) -> (NodePaths, Cow<'static, str>) {
+    pub fn subject(&self) -> (Service<'_>, Cow<'static, str>) {
         let (paths, what) = match self {
             Call::Receive { paths, name, .. } | Call::ReceivePart { paths, name, .. } => {
-                return (paths.clone(), format!("write {name}").into());
+                return (paths.into(), format!("write {name}").into());
             }
             Call::Find { paths, .. } | Call::Probe(paths) => (paths, "inspect the host"),
             Call::EnsureNodeKey { paths, .. } => (paths, "generate its key"),
@@ -167,9 +168,9 @@ impl Call {
             Call::Listen { paths, .. } => (paths, "start a test listener"),
             Call::Unlisten(paths) => (paths, "stop the test listener"),
             Call::Dial { paths, .. } => (paths, "log in to the other nodes"),
-            Call::Sidecar(call) => (&call.paths.as_node(&call.connection), "manage it on its host"),
+            Call::Sidecar(call) => return ((&call.paths).into(), "manage it on its host".into()),
         };
-        (paths.clone(), what.into())
+        (paths.into(), what.into())
     }
 
     /// Returns a copy of the call with `~/` expanded to `home`, because the agent of 0.1.0 does
@@ -177,7 +178,7 @@ impl Call {
     /// their binary. Returns `None` if the node's directory does not start with `~/`.
     pub(crate) fn resolved(&self, home: &Path) -> Option<Call> {
         let whole = |path: &Path| path.strip_prefix("~").ok().map(|below| home.join(below));
-        let directory = whole(&self.subject().0.directory)?;
+        let directory = whole(&self.subject().0.directory())?;
         let mut call = self.clone();
         if let Call::Adopt { executable, .. } = &mut call
             && let Some(path) = whole(executable)
@@ -359,6 +360,9 @@ fn held_in(response: &mut Answer) -> Option<&mut Vec<PortHolder>> {
 
 /// The hidden subcommand that runs the agent.
 pub const AGENT: &str = "become-agent";
+
+/// An alias of [`AGENT`], with which the controller starts a sidecar's binary.
+pub const SIDECAR_AGENT: &str = "become-sidecar-agent";
 
 #[cfg(test)]
 mod tests {

@@ -68,6 +68,24 @@ const FIRST_FREE_PORT: u16 = 1024;
 const HOMES: [&str; 3] = ["/home", "/root", "/run/user"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
+/// The systemd unit of a node or a sidecar.
+#[derive(Debug)]
+pub(crate) struct Unit {
+    pub(crate) name: String,
+    /// The file that belongs to this unit alone, relative to the unit directory: a node's drop-in,
+    /// or a sidecar's unit file.
+    pub(crate) file: PathBuf,
+    /// For an instance of [`TEMPLATE`], the name of the symlink to the binary that it runs.
+    pub(crate) link: Option<String>,
+}
+
+impl Unit {
+    pub(crate) fn of_node(cluster: &str) -> Unit {
+        let file = Path::new(&drop_in_folder(cluster)).join(DROP_IN);
+        Unit { name: name(cluster), file, link: Some(program_name(cluster)) }
+    }
+}
+
 /// Returns the unit name for a cluster's node.
 pub fn name(cluster: &str) -> String {
     format!("paxos@{cluster}.service")

@@ -14,6 +14,7 @@ use crate::host::agent::local::LocalHost;
 use crate::host::error::HostError;
 use crate::host::interface::Host;
 use crate::host::protocol::{Answer, Call};
+use crate::host::service::Service;
 use crate::host::{Halted, HostState, NodePaths};
 use crate::keys::issuer::Issuer;
 use crate::keys::signers::nobody;
@@ -76,7 +77,7 @@ impl Host for FakeHost {
         })
     }
 
-    fn receive_executable(&self, _: &NodePaths, _: &Path) -> Result<(), HostError> {
+    fn upload(&self, _: Service<'_>, _: &Path) -> Result<(), HostError> {
         unreachable!("nothing is installed here")
     }
 }

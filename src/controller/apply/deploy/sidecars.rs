@@ -139,9 +139,7 @@ impl Deployer<'_> {
         let cluster = self.cluster;
         let keys = self.issuer.keys();
         match action {
-            SendProgram(file) => {
-                Ok(cluster.host.receive_for_sidecar(&sidecar.connection, &sidecar.paths, file)?)
-            }
+            SendProgram(file) => Ok(cluster.host.receive_executable(&sidecar.paths, file)?),
             Certify(rights) => {
                 let owner = sidecar.owner(keys);
                 let found =
@@ -240,7 +238,7 @@ pub(super) fn remove_from_host(
     // The removal is carried out by the binary on the host, so send that binary first.
     if found.lacks_program {
         let program = program(cluster, sidecar, found.architecture)?;
-        cluster.host.receive_for_sidecar(&sidecar.connection, &sidecar.paths, &program)?;
+        cluster.host.receive_executable(&sidecar.paths, &program)?;
         found = sidecar.execute(cluster, keys, Task::Remove)?;
     }
     Ok(found.left.iter().map(|path| format!("{}:{path}", sidecar.name())).collect())

@@ -16,13 +16,12 @@ use super::apply::{apply, get, why_not_running};
 use crate::facts::cluster::Cluster;
 use crate::facts::journal::RUNS;
 use crate::host::NodePaths;
-use crate::host::connection::Connection;
 use crate::host::error::HostError;
 use crate::host::examine::{Examined, Unexamined};
 use crate::host::interface::Host;
 use crate::host::pod::{Pod, is_pod_name};
 use crate::host::protocol::{Answer, Call};
-use crate::host::sidecar::paths::SidecarPaths;
+use crate::host::service::Service;
 use crate::keys::KeysError;
 use crate::keys::files::{list, make_directory, write_text};
 use crate::keys::own_lines::COPY_SUFFIX;
@@ -234,23 +233,14 @@ impl Host for KeysSecret {
         // Save the keys before any call that may deliver credentials or otherwise change a pod.
         if !matches!(call, Find { .. } | LogTail(..) | Probe(_) | Release(_) | Renew(_) | Status(_))
         {
-            let (ref paths, what) = call.subject();
-            self.save().map_err(|why| HostError::new(paths, what, why.message, why.hint))?;
+            let (node, what) = call.subject();
+            self.save().map_err(|why| HostError::new(node, what, why.message, why.hint))?;
         }
         self.host.call(call)
     }
 
-    fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
-        self.host.receive_executable(paths, source)
-    }
-
-    fn receive_for_sidecar(
-        &self,
-        at: &Connection,
-        paths: &SidecarPaths,
-        source: &Path,
-    ) -> Result<(), HostError> {
-        self.host.receive_for_sidecar(at, paths, source)
+    fn upload(&self, service: Service<'_>, source: &Path) -> Result<(), HostError> {
+        self.host.upload(service, source)
     }
 
     fn architecture(&self, paths: &NodePaths) -> Option<String> {

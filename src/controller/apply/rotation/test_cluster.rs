@@ -10,6 +10,7 @@ use crate::facts::cluster::Cluster;
 use crate::host::error::HostError;
 use crate::host::interface::Host;
 use crate::host::protocol::{Answer, Call};
+use crate::host::service::Service;
 use crate::host::{HostState, NodePaths, in_keys};
 use crate::keys::ClusterKeys;
 use crate::keys::issued::Target;
@@ -131,7 +132,7 @@ impl Host for TestHosts {
         }
     }
 
-    fn receive_executable(&self, _: &NodePaths, _: &Path) -> Result<(), HostError> {
+    fn upload(&self, _: Service<'_>, _: &Path) -> Result<(), HostError> {
         unreachable!("no executable is delivered")
     }
 }

@@ -7,6 +7,7 @@
 
 use super::logind;
 use crate::host::names;
+use crate::host::service::Service;
 use crate::host::wait::poll_until;
 use paxos_ssh_interface::files::environment;
 use paxos_ssh_interface::transport::pki::certify;
@@ -14,7 +15,7 @@ use paxos_ssh_interface::transport::pki::no_follow::Account;
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use std::ffi::OsString;
-use std::fs::{File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::CommandExt;
@@ -30,54 +31,45 @@ pub const DAEMONISE: &str = "become-daemon";
 /// The hidden subcommand that runs the built-in supervisor, which restarts a service that exits.
 pub const SUPERVISE: &str = "become-supervisor";
 
-/// A `paxos` command to run as a daemon, in its own Unix session.
-pub(crate) struct Daemon {
-    pub(crate) executable: PathBuf,
-    pub(crate) arguments: Vec<OsString>,
-    /// Whether the built-in supervisor restarts the process when it exits on its own.
-    pub(crate) is_supervised: bool,
-    pub(crate) pid_file: PathBuf,
-    pub(crate) directory: PathBuf,
-    /// The file that receives standard output and standard error.
-    pub(crate) output: File,
-    /// The Unix account to run as, or `None` for that of this process.
-    pub(crate) account: Option<Account>,
-}
-
-impl Daemon {
-    /// Starts the daemon and returns its pid.
-    pub(super) fn spawn(self) -> io::Result<u32> {
-        let leaves_session = logind::kills_this_session();
-        let mut command = if leaves_session {
-            logind::outside_session(&self.executable, self.account)?
-        } else {
-            Command::new(&self.executable)
-        };
-        command.arg(DAEMONISE).arg(self.pid_file).arg("--").arg(&self.executable);
-        if self.is_supervised {
-            command.arg(SUPERVISE).arg(&self.executable);
-        }
-        command.args(self.arguments).current_dir(self.directory);
-        if let Some(account) = self.account {
-            command.uid(account.user).gid(account.group);
-        }
-        command.stdin(Stdio::null()).stdout(self.output.try_clone()?).stderr(self.output);
-        // Start the child in a new process group. Otherwise a Ctrl-C meant for this process would
-        // also kill a child that has not called `setsid` yet.
-        command.process_group(0);
-        // The node must not inherit `PAXOS_*` settings from the operator's environment.
-        environment::all().filter(|(name, _)| name.starts_with("PAXOS_")).for_each(|(name, _)| {
-            command.env_remove(name);
-        });
-        let mut child = command.spawn()?;
-        let pid = child.id();
-        if leaves_session {
-            wait_for_exec(&mut child, &self.executable)?;
-        }
-        // Reap the child when it exits, so that it does not become a zombie.
-        let _reaper = std::thread::spawn(move || child.wait());
-        Ok(pid)
+/// Starts the service from `executable` and returns its pid. The process runs as `account`, or as
+/// this user, and appends its standard output and standard error to the service's log file.
+pub(super) fn spawn(
+    service: Service<'_>,
+    executable: &Path,
+    account: Option<Account>,
+) -> io::Result<u32> {
+    let output = service.open()?.owned_by(account).append(service.log_name())?;
+    let identity = service.identity();
+    let leaves_session = logind::kills_this_session();
+    let mut command = if leaves_session {
+        logind::outside_session(executable, account)?
+    } else {
+        Command::new(executable)
+    };
+    command.arg(DAEMONISE).arg(identity.pid_file).arg("--").arg(executable);
+    if service.is_supervised() {
+        command.arg(SUPERVISE).arg(executable);
     }
+    command.args(service.arguments()).arg(identity.settings).current_dir(service.directory());
+    if let Some(account) = account {
+        command.uid(account.user).gid(account.group);
+    }
+    command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
+    // Start the child in a new process group. Otherwise a Ctrl-C meant for this process would
+    // also kill a child that has not called `setsid` yet.
+    command.process_group(0);
+    // The node must not inherit `PAXOS_*` settings from the operator's environment.
+    environment::all().filter(|(name, _)| name.starts_with("PAXOS_")).for_each(|(name, _)| {
+        command.env_remove(name);
+    });
+    let mut child = command.spawn()?;
+    let pid = child.id();
+    if leaves_session {
+        wait_for_exec(&mut child, executable)?;
+    }
+    // Reap the child when it exits, so that it does not become a zombie.
+    let _reaper = std::thread::spawn(move || child.wait());
+    Ok(pid)
 }
 
 /// Waits until `child` has replaced itself with `executable`, or has exited. Before that, the
@@ -102,7 +94,7 @@ pub fn become_daemon(pid_file: &Path, command: &[OsString]) -> io::Error {
         return io::Error::new(io::ErrorKind::InvalidInput, "no command was given");
     };
     let mut session = rustix::process::setsid();
-    // `setsid` fails for the leader of a process group, and `Daemon::spawn` has made this process a
+    // `setsid` fails for the leader of a process group, and `spawn` has made this process a
     // group leader. So move into the parent's group and try again.
     if session == Err(Errno::PERM) && join_parent().is_ok() {
         session = rustix::process::setsid();

@@ -1,34 +1,41 @@
-//! Inspects a node's files and process on this host, without changing anything.
+//! Inspects a node's files and process on this host, and reads the log of a node or a sidecar.
+//! Nothing is changed.
 
 use super::directory::nearest;
 use super::local::context;
 use super::ownership;
 use super::ports::{missing, new_port_conflicts, port_conflicts};
 use super::remains::{SURVEY_VERSION, survey};
+use super::service::under_systemd;
 use crate::host::error::HostError;
 use crate::host::found::{FileState, OtherBinary};
 use crate::host::mount::{Mount, MountKind};
 use crate::host::node_command::run_on_node;
 use crate::host::process::start_time;
 use crate::host::protocol::Digest;
+use crate::host::reach::capture::capture;
+use crate::host::service::Service;
 use crate::host::started::{self, Outdated, awaits_deployment, has_log};
 use crate::host::{HostState, Layout, NodePaths, executable, names, system, unit, unless_missing};
 use paxos_ssh_client::endpoint::NodeEndpoint;
+use paxos_ssh_interface::command::words::logs::LOG_LINES_MAX;
 use paxos_ssh_interface::transport::pki::node_key;
 use paxos_ssh_server::config::{Environment, Loaded};
 use paxos_ssh_server::telemetry::log_file::{read_end, rotated_names};
 use std::collections::VecDeque;
 use std::error::Error;
-use std::fs::File;
 use std::io::{self, BufRead};
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 /// How long a node may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The maximum number of bytes to read from the end of a node's log files.
-pub(crate) const TAIL_BYTES_MAX: u64 = 4 << 20;
+const JOURNAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The maximum number of bytes to read from the end of a log.
+const TAIL_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns the node's state on this host, including the contents of `files`. If `wanted` is given,
 /// the node's executable is compared with that checksum.
@@ -37,7 +44,7 @@ pub(crate) fn find(
     files: &[String],
     wanted: Option<&Digest>,
 ) -> Result<HostState, HostError> {
-    let process = paths.identity().find();
+    let process = Service::Node(paths).pid();
     let other_user = process.and_then(ownership::other_user);
     let opened = unless_hidden(unless_missing(paths.open()), other_user.as_ref());
     let directory = context(paths, format!("open {}", paths.directory.display()), opened)?;
@@ -145,8 +152,10 @@ fn is_log_in_memory(paths: &NodePaths) -> bool {
 /// assigned to this host. The node could not bind them after a restart.
 pub(super) fn missing_addresses(paths: &NodePaths) -> Vec<String> {
     let settings = paths.read(names::SETTINGS).ok().flatten();
-    let now = listens_on(paths, settings.as_deref()).filter(|_| paths.identity().find().is_some());
-    now.map_or_else(Vec::new, |now| missing(&paths.listen, &now))
+    match listens_on(paths, settings.as_deref()) {
+        Some(now) if Service::Node(paths).pid().is_some() => missing(&paths.listen, &now),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the listen addresses in `settings`. Returns `None` for a pod, which gets its address
@@ -186,19 +195,28 @@ pub(crate) fn status(paths: &NodePaths) -> Result<String, HostError> {
     })
 }
 
-/// Returns the last `lines` lines of the node's output, from the current and the rotated log files.
-pub(crate) fn log_tail(paths: &NodePaths, lines: usize) -> Result<Vec<String>, HostError> {
-    let open = |name: &str| paths.open().and_then(|directory| directory.file(name));
-    let read = tail_of_files(open, names::OUTPUT, lines);
-    context(paths, format!("read {}", paths.path(names::OUTPUT).display()), read)
+/// Returns the last `lines` lines of the service's output.
+pub(crate) fn log_tail(service: Service<'_>, lines: usize) -> Result<Vec<String>, HostError> {
+    if let (Service::Sidecar(_), Some((_, unit))) = (service, under_systemd(service)) {
+        return context(service, "read its log", tail_of_journal(&unit.name, lines));
+    }
+    let path = service.directory().join(service.log_name());
+    context(service, format!("read {}", path.display()), tail_of_files(service, lines))
 }
 
-/// Returns the last `lines` lines of the log file `name` and its rotated files.
-pub(crate) fn tail_of_files(
-    open: impl Fn(&str) -> io::Result<File>,
-    name: &str,
-    lines: usize,
-) -> io::Result<Vec<String>> {
+fn tail_of_journal(unit: &str, lines: usize) -> io::Result<Vec<String>> {
+    let mut journalctl = Command::new("journalctl");
+    journalctl.args(["--quiet", "--no-pager", "--output=cat", "--unit", unit]);
+    journalctl.arg(format!("--lines={}", lines.min(LOG_LINES_MAX)));
+    let text = capture(&mut journalctl, JOURNAL_TIMEOUT)
+        .map_err(|error| io::Error::other(format!("journalctl {error}")))?;
+    last_lines(&text[text.len().saturating_sub(TAIL_BYTES_MAX as usize)..], lines)
+}
+
+/// Returns the last `lines` lines of the current and the rotated log files.
+fn tail_of_files(service: Service<'_>, lines: usize) -> io::Result<Vec<String>> {
+    let open = |name: &str| service.open()?.file(name);
+    let name = service.log_name();
     let log = unless_missing(open(name))?;
     let rotated = rotated_names(name).into_iter().map_while(|name| open(&name).ok());
     let (bytes, _) = read_end(log.into_iter().chain(rotated), TAIL_BYTES_MAX)?;
@@ -228,7 +246,7 @@ mod tests {
         std::fs::write(paths.path("paxos.log.2"), "1\n").unwrap();
         std::fs::write(paths.path("paxos.log.1"), "2\n3\n").unwrap();
         std::fs::write(paths.path("paxos.log"), "4\n").unwrap();
-        let tail = |lines| log_tail(&paths, lines).unwrap();
+        let tail = |lines| log_tail(Service::Node(&paths), lines).unwrap();
         assert_eq!(tail(3), ["2", "3", "4"]);
         assert_eq!(tail(9).len(), 4);
         assert_eq!(last_lines(&b"1\n2\n3"[..], 2).unwrap(), ["2", "3"]);

@@ -4,6 +4,7 @@ use super::command_link::CommandLink;
 use super::local::context;
 use crate::host::error::HostError;
 use crate::host::executable::CHUNK_BYTES;
+use crate::host::service::Service;
 use crate::host::watch::Watched;
 use crate::host::{Layout, NodePaths, in_keys, mount, names, started, system};
 use paxos_ssh_interface::files::is_out_of_space;
@@ -159,16 +160,17 @@ pub(crate) fn receive_part(
     context(paths, format!("write {name}"), write())
 }
 
-/// Installs the local file `source` as the node's executable, and reports progress to `watched`.
+/// Installs the local file `source` as the executable, and reports progress to `watched`.
 pub(crate) fn receive_executable(
-    paths: &NodePaths,
+    service: Service<'_>,
     source: &Path,
     watched: &Watched,
 ) -> Result<(), HostError> {
-    check_not_noexec(paths, "install the binary")?;
-    context(paths, "create its directory", private_directory(&paths.directory))?;
-    let target = paths.path(names::EXECUTABLE);
-    let temporary = paths.path(&format!(".{}.new", names::EXECUTABLE));
+    check_not_noexec(service, "install the binary")?;
+    let directory = service.directory();
+    context(service, "create its directory", private_directory(&directory))?;
+    let target = service.executable();
+    let temporary = directory.join(format!(".{}.new", names::EXECUTABLE));
     let copy = || -> io::Result<()> {
         let mut to = OpenOptions::new();
         let mut to = to.write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
@@ -181,7 +183,7 @@ pub(crate) fn receive_executable(
                 break;
             }
             copied += chunk;
-            watched.sent(&paths.node, copied, total);
+            watched.sent(&service.name(), copied, total);
         }
         to.set_permissions(fs::Permissions::from_mode(0o755))?;
         to.sync_all()?;
@@ -189,9 +191,9 @@ pub(crate) fn receive_executable(
         // executed.
         drop(to);
         fs::rename(&temporary, &target)?;
-        File::open(&paths.directory)?.sync_all()
+        File::open(&directory)?.sync_all()
     };
-    context(paths, format!("copy {} to {}", source.display(), target.display()), copy())
+    context(service, format!("copy {} to {}", source.display(), target.display()), copy())
 }
 
 /// Makes `executable`, which is already on the host, the current version of a system-wide
@@ -203,19 +205,20 @@ pub(crate) fn adopt(paths: &NodePaths, executable: &Path) -> Result<(), HostErro
     context(paths, "activate the new binary", make_current(executable))
 }
 
-/// Fails if the node's binary would be on a file system that is mounted with `noexec`.
-pub(super) fn check_not_noexec(paths: &NodePaths, what: &str) -> Result<(), HostError> {
-    let directory = paths.directory.ancestors().find(|path| path.is_dir());
-    match directory.and_then(mount::noexec) {
-        Some(reason) if paths.layout == Layout::Own => {
-            let hint = format!(
-                "mount it without noexec, or give {} a paxos_data_dir on another file system",
-                paths.node
-            );
-            Err(HostError::new(paths, what, reason, hint))
-        }
-        _ => Ok(()),
-    }
+/// Fails if the service's binary would be on a file system that is mounted with `noexec`.
+pub(super) fn check_not_noexec(service: Service<'_>, what: &str) -> Result<(), HostError> {
+    let variable = match service {
+        Service::Node(NodePaths { layout: Layout::Own, .. }) => "paxos_data_dir",
+        Service::Node(_) => return Ok(()),
+        Service::Sidecar(_) => "paxos_sidecar_dir",
+    };
+    let directory = service.directory();
+    let existing = directory.ancestors().find(|path| path.is_dir());
+    let Some(reason) = existing.and_then(mount::noexec) else { return Ok(()) };
+    let name = service.name();
+    let hint =
+        format!("mount it without noexec, or give {name} a {variable} on another file system");
+    Err(HostError::new(service, what, reason, hint))
 }
 
 /// Makes an executable below [`system::VERSIONS`] the current version.

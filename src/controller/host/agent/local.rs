@@ -3,17 +3,19 @@
 //! The controller uses this module directly for local nodes. On a remote host it is used by the
 //! agent, a helper process that the controller starts over SSH.
 //!
-//! [`inspect`] inspects a node, [`install`] writes its files, and [`lifecycle`] starts and stops
+//! [`inspect`] inspects a node, [`install`] writes its files, and [`service`] starts and stops
 //! it. They touch only the node's own files and processes. See
 //! [`process`](crate::host::process) for how those processes are identified.
 
+use super::logind::KilledAtLogout;
 use super::ownership::{self, restore_owner};
 use super::remains::{SURVEY, survey};
-use super::{inspect, install, lifecycle, probe, test_listener, trial_login};
+use super::{inspect, install, lifecycle, probe, service, test_listener, trial_login};
 use crate::host::error::HostError;
 use crate::host::interface::{FETCH, Host};
 use crate::host::lock::{Busy, LockOwner, Locks};
 use crate::host::protocol::{Answer, Call};
+use crate::host::service::Service;
 use crate::host::sidecar::actions;
 use crate::host::watch::Watched;
 use crate::host::{Layout, NodePaths, names, system};
@@ -37,7 +39,9 @@ impl Host for LocalHost {
             Call::Find { paths, executable, files } => {
                 Answer::Found(Box::new(inspect::find(&paths, &files, executable.as_ref())?))
             }
-            Call::LogTail(paths, lines) => Answer::Lines(inspect::log_tail(&paths, lines)?),
+            Call::LogTail(paths, lines) => {
+                Answer::Lines(inspect::log_tail(Service::Node(&paths), lines)?)
+            }
             Call::Status(paths) => Answer::Line(inspect::status(&paths)?),
             Call::Survey(paths) => Answer::Surveyed(Box::new(survey(&paths, SURVEY)?)),
             Call::EnsureNodeKey { paths, comment } => {
@@ -57,7 +61,7 @@ impl Host for LocalHost {
             Call::Start(paths) => {
                 Answer::Pid(lifecycle::start(&paths).inspect(|_| install::keep_reserve(&paths))?)
             }
-            Call::Halt(paths, how) => Answer::Halted(lifecycle::halt(&paths, how)?),
+            Call::Halt(paths, how) => Answer::Halted(service::halt(Service::Node(&paths), how)?),
             Call::Reload(paths) => Answer::Signalled(lifecycle::reload(&paths)?),
             Call::Remove(paths) => {
                 self.release(&paths);
@@ -94,8 +98,8 @@ impl Host for LocalHost {
         context(paths, FETCH, std::fs::copy(source, to)).map(drop)
     }
 
-    fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
-        install::receive_executable(paths, source, &self.watched)
+    fn upload(&self, service: Service<'_>, source: &Path) -> Result<(), HostError> {
+        install::receive_executable(service, source, &self.watched)
     }
 
     fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
@@ -148,22 +152,30 @@ impl LocalHost {
 
 /// Converts the error of a local file or process operation into a `HostError` with a hint for the
 /// operator. `what` describes the operation.
-pub(crate) fn context<T, E: Error + 'static>(
-    paths: &NodePaths,
+pub(crate) fn context<'a, T, E: Error + 'static>(
+    service: impl Into<Service<'a>>,
     what: impl Into<String>,
     result: Result<T, E>,
 ) -> Result<T, HostError> {
+    let service = service.into();
     result.map_err(|error| {
         let first: &dyn Error = &error;
         let causes = std::iter::successors(Some(first), |error| (*error).source());
         let causes: Vec<&io::Error> = causes.filter_map(|cause| cause.downcast_ref()).collect();
         let is_denied = causes.iter().any(|cause| cause.kind() == io::ErrorKind::PermissionDenied);
-        let is_disk_full = causes.into_iter().any(is_out_of_space);
-        let denied = is_denied.then(|| ownership::hint(paths)).flatten();
-        let hint = denied.unwrap_or_else(|| {
-            "check the directories' ownership and the free disk space, then try again".to_owned()
+        let is_disk_full = causes.iter().any(|cause| is_out_of_space(cause));
+        let specific = if is_denied {
+            ownership::hint(service)
+        } else {
+            causes.into_iter().find_map(KilledAtLogout::hint_for)
+        };
+        let hint = specific.unwrap_or_else(|| match service {
+            Service::Node(_) => {
+                "check the directories' ownership and the free disk space, then try again".into()
+            }
+            Service::Sidecar(paths) => paths.correction_hint(),
         });
-        HostError { is_disk_full, ..HostError::new(paths, what, error.to_string(), hint) }
+        HostError { is_disk_full, ..HostError::new(service, what, error.to_string(), hint) }
     })
 }
 

@@ -13,9 +13,9 @@
 //! * `ports` finds the process that holds a port.
 //! * [`remains`] summarises the write-ahead log of a stopped node.
 //! * `install` writes files, and `ownership` corrects the owner of files that root created.
-//! * [`lifecycle`] starts and stops a node.
-//! * `service` runs a node or a sidecar under [`systemd`] or in the [`background`], where
-//!   `logind` keeps it alive after the logout.
+//! * `service` starts and stops a node or a sidecar, under [`systemd`] or in the [`background`],
+//!   where `logind` keeps it alive after the logout.
+//! * [`lifecycle`] adds the steps that only a node needs.
 //! * `probe`, `directory` and `disk` measure the host for `paxos-ctl check`.
 //! * `trial_login` and `test_listener` test SSH connections between hosts, also for
 //!   `paxos-ctl check`.
@@ -43,6 +43,7 @@ use super::error::HostError;
 use super::interface::Host;
 use super::lock::RENEW_EVERY;
 use super::protocol::{Answer, Call, Hello, PROTOCOL, Reply};
+use super::service::Service;
 use local::LocalHost;
 use paxos_ssh_interface::wire::agent_frame::{read_frame, write_frame};
 use paxos_ssh_interface::wire::build::Build;
@@ -107,8 +108,10 @@ impl Agent {
     /// Executes a call. Rejects a call that changes the host if another controller has taken over
     /// the host lock.
     fn execute(&self, call: Call) -> Result<Answer, HostError> {
-        if call.is_change() {
-            self.host.renew(&call.subject().0)?;
+        if call.is_change()
+            && let (Service::Node(paths), _) = call.subject()
+        {
+            self.host.renew(paths)?;
         }
         self.host.call(call)
     }

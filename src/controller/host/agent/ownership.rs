@@ -10,6 +10,7 @@
 
 use crate::host::error::NEEDS_ROOT;
 use crate::host::process::user_of;
+use crate::host::service::Service;
 use crate::host::system::{home_of, user_name};
 use crate::host::unit::is_low_port;
 use crate::host::{Layout, NodePaths};
@@ -91,17 +92,25 @@ pub(crate) fn this_user() -> String {
     user_name(rustix::process::geteuid().as_raw())
 }
 
-/// Returns a hint on how to fix a permission error on one of the node's files.
-pub(crate) fn hint(paths: &NodePaths) -> Option<String> {
-    match paths.layout {
-        _ if rustix::process::geteuid().is_root() => return None,
-        Layout::Image => return None,
-        Layout::System { .. } => return Some(NEEDS_ROOT.to_owned()),
-        Layout::Own => {}
+/// Returns a hint on how to fix a permission error on one of the service's files.
+pub(crate) fn hint(service: Service<'_>) -> Option<String> {
+    let is_pod = matches!(service, Service::Node(NodePaths { layout: Layout::Image, .. }));
+    if is_pod || rustix::process::geteuid().is_root() {
+        return None;
     }
-    let seen = paths.directory.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?)));
+    if service.is_system_wide() {
+        return Some(match service {
+            Service::Node(_) => NEEDS_ROOT.to_owned(),
+            Service::Sidecar(paths) => format!(
+                "set ansible_become: true for {}, or install without root: paxos_sidecar_dir",
+                paths.name
+            ),
+        });
+    }
+    let directory = service.directory();
+    let seen = directory.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?)));
     let (path, found) = seen?;
-    let directory = paths.directory.display();
+    let directory = directory.display();
     let me = this_user();
     Some(if found.uid() == rustix::process::geteuid().as_raw() {
         format!(

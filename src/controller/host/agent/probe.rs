@@ -9,7 +9,7 @@
 
 use super::directory::nearest;
 use super::inspect::find;
-use super::lifecycle::is_unit;
+use super::service::under_systemd;
 use super::trial_login;
 use crate::host::error::HostError;
 use crate::host::mount::Mount;
@@ -70,7 +70,7 @@ fn memory(paths: &NodePaths) -> Option<u64> {
 fn open_files_of(paths: &NodePaths, running: Option<u32>) -> Option<u64> {
     match running.and_then(limits_of) {
         Some(limits) => limits.soft,
-        None if is_unit(paths) => Some(unit_open_files(limits_of(SYSTEMD))),
+        None if under_systemd(paths.into()).is_some() => Some(unit_open_files(limits_of(SYSTEMD))),
         None => getrlimit(Resource::Nofile).current,
     }
 }

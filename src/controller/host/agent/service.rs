@@ -1,77 +1,113 @@
-//! Starts and stops a service (a node or a sidecar) on this host.
+//! Starts and stops a [`Service`] on this host.
 //!
-//! The service runs as a systemd unit if root installed it on a host with systemd. Otherwise it
-//! runs as a background process.
+//! * On the controller's machine, the service is a background process of the current user and is
+//!   not restarted.
+//! * On a host reached over SSH, the service runs as a unit if the host has systemd and root
+//!   installed it. Otherwise it runs under the supervisor built into the `paxos` binary.
 
-use super::background::Daemon;
-use super::lifecycle::STOP_LIMIT;
+use super::local::context;
 use super::systemd::Systemd;
-use crate::host::process::Identity;
+use super::{background, ownership};
+use crate::host::error::HostError;
+use crate::host::service::Service;
+use crate::host::unit::Unit;
+use crate::host::{Halt, Halted, system};
+use paxos_ssh_interface::transport::pki::no_follow::Account;
+use paxos_ssh_server::daemon::STOP_LIMIT;
 use rustix::process::Signal;
 use std::io;
 use std::time::Duration;
 
-/// The operations that differ between a node and a sidecar.
-pub(crate) trait Service {
-    /// Returns the data that identifies the service's process.
-    fn identity(&self) -> Identity;
+/// How long to wait for a process to exit after SIGKILL. A process that is blocked on a failed disk
+/// can take longer.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-    /// Returns the host's systemd and the unit's name, or `None` if the service does not run as a
-    /// unit.
-    fn unit(&self) -> Option<(Systemd, String)>;
-
-    /// Writes the unit files and returns whether they changed.
-    fn install_unit(&self, systemd: &Systemd) -> io::Result<bool>;
-
-    /// Stops and disables the unit, and removes the unit files.
-    fn remove_unit(&self, systemd: &Systemd) -> io::Result<()>;
-
-    /// Prepares the command that starts the service without systemd.
-    fn daemon(&self) -> io::Result<Daemon>;
+/// Returns the host's systemd and the service's unit, if the service runs or will run as a unit.
+pub(crate) fn under_systemd(service: Service<'_>) -> Option<(Systemd, Unit)> {
+    Systemd::running().zip(service.unit())
 }
 
-/// Starts the service and returns its pid.
-pub(crate) fn start(service: &impl Service) -> io::Result<u32> {
-    match service.unit() {
-        Some((systemd, name)) => {
-            systemd.launch(&name, service.install_unit(&systemd)?, &service.identity())
-        }
-        None => service.daemon()?.spawn(),
-    }
+/// Converts an error like [`context`], with a hint that suggests `systemctl` and `journalctl`.
+pub(super) fn unit_context<T>(
+    service: Service<'_>,
+    Unit { name, .. }: &Unit,
+    what: &str,
+    result: io::Result<T>,
+) -> Result<T, HostError> {
+    let hint = format!("on the host, see systemctl status {name} and journalctl -u {name}");
+    context(service, what, result).map_err(|error| HostError { hint, ..error })
 }
 
-/// Requests that systemd stop the service's unit, without waiting. Returns whether the unit was
-/// active.
-///
-/// The result does not show whether the service's process is running. An active unit may be waiting
-/// to restart the process. Conversely, a process that was started without systemd can run while the
-/// unit is inactive.
-pub(crate) fn begin_stop(service: &impl Service) -> io::Result<bool> {
-    service.unit().map_or(Ok(false), |(systemd, name)| systemd.begin_stop(&name))
+/// Starts the service and returns its pid. Under systemd, `unit_text` is first written to
+/// [`Unit::file`]. Otherwise the process runs as `account`, or as this user.
+pub(crate) fn start(
+    service: Service<'_>,
+    unit_text: Option<&str>,
+    account: Option<Account>,
+) -> Result<u32, HostError> {
+    // Resolve the symlink to the current version now, because a later deployment changes it. A
+    // crash or a reboot must not upgrade a node before that deployment is ready to restart it.
+    let executable = if service.has_versions() {
+        context(service, "start it", system::current())?
+    } else {
+        service.executable()
+    };
+    let Some((systemd, unit)) = under_systemd(service) else {
+        return context(service, "start it", background::spawn(service, &executable, account));
+    };
+    let started = systemd.start(&unit, unit_text, &executable, &service.identity());
+    unit_context(service, &unit, "start it", started)
 }
 
-/// Stops the service gracefully and waits for it to exit. Then kills any remaining processes,
-/// including any supervisor process that would restart the service.
-pub(crate) fn stop(service: &impl Service) -> io::Result<()> {
-    if let Some((systemd, name)) = service.unit() {
-        systemd.stop_unit(&name)?;
-    }
+/// Stops or kills the service's process and waits for it to exit.
+pub(crate) fn halt(service: Service<'_>, how: Halt) -> Result<Halted, HostError> {
     let identity = service.identity();
-    if let Some(pid) = identity.find()
-        && identity.signal(pid, Signal::TERM)?
-    {
-        identity.wait_gone(pid, STOP_LIMIT);
+    let (found, signal, limit) = match how {
+        Halt::Gently => (identity.find(), Signal::TERM, STOP_LIMIT),
+        // Simulate a crash: kill only the service, so that its supervisor restarts it.
+        Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_TIMEOUT),
+    };
+    // If systemd is stopping the service, this process need not send a signal itself. A unit may be
+    // active without a process, and a process that was started without systemd has no active unit.
+    let is_stopping = match (how, under_systemd(service)) {
+        (Halt::Gently, Some((systemd, unit))) => {
+            unit_context(service, &unit, "stop it", systemd.begin_stop(&unit.name))?
+        }
+        _ => false,
+    };
+    let Some(pid) = found else {
+        return match service.open() {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                context(service, "check whether it is running", Err(error))
+            }
+            _ => Ok(Halted::WasNotRunning),
+        };
+    };
+    if !is_stopping {
+        let what = format!("signal process {pid}");
+        if let Some(user) = ownership::other_user(pid) {
+            let reason = format!("it runs as user {user}, but you are {}", ownership::this_user());
+            return Err(HostError::new(service, what, reason, format!("run paxos-ctl as {user}")));
+        }
+        if !context(service, what, identity.signal(pid, signal))? {
+            return Ok(Halted::WasNotRunning);
+        }
     }
-    kill(service, STOP_LIMIT)
+    let gone = identity.wait_gone(pid, limit);
+    Ok(if gone { Halted::Stopped(pid) } else { Halted::StillRunning(pid) })
 }
 
 /// Kills the service's processes, including any supervisor that would restart them.
-pub(crate) fn kill(service: &impl Service, limit: Duration) -> io::Result<()> {
-    let is_gone = service.identity().end_all(limit)?;
-    if is_gone { Ok(()) } else { Err(io::ErrorKind::TimedOut.into()) }
+pub(crate) fn kill(service: Service<'_>) -> Result<(), HostError> {
+    let killed = match service.identity().end_all(KILL_TIMEOUT) {
+        Ok(false) => Err(io::ErrorKind::TimedOut.into()),
+        result => result.map(drop),
+    };
+    context(service, "kill its remaining processes", killed)
 }
 
-/// Removes the service's systemd unit, if it has one.
-pub(crate) fn remove_unit(service: &impl Service) -> io::Result<()> {
-    service.unit().map_or(Ok(()), |(systemd, _)| service.remove_unit(&systemd))
+/// Stops and removes the service's systemd unit, if it has one.
+pub(crate) fn remove_unit(service: Service<'_>) -> Result<(), HostError> {
+    let Some((systemd, unit)) = under_systemd(service) else { return Ok(()) };
+    unit_context(service, &unit, "remove its systemd unit", systemd.remove(&unit))
 }

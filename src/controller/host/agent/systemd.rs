@@ -9,14 +9,16 @@
 //! [`Identity`]). So inspecting a host does not need `systemctl`, and a node that an older version
 //! started without a unit can still be stopped.
 
-use super::lifecycle::STOP_LIMIT;
 use crate::host::process::Identity;
+use crate::host::reach::capture::capture;
 use crate::host::system::{self, SETTINGS};
+use crate::host::unit::{self, Unit};
+use crate::host::unless_missing;
 use crate::host::wait::poll_until;
-use crate::host::{unit, unless_missing};
 use paxos_ssh_interface::transport::pki::certify::{write_file, write_if_space};
+use paxos_ssh_server::daemon::STOP_LIMIT;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -76,19 +78,6 @@ struct UnitState {
     last_status: u32,
 }
 
-/// The parameters of a node's systemd unit.
-#[derive(Debug, Clone, Copy)]
-pub struct Service<'a> {
-    /// The cluster name, which is also the unit's instance name.
-    pub cluster: &'a str,
-    /// The node's data directory.
-    pub directory: &'a Path,
-    /// The node's listen addresses.
-    pub listen: &'a [String],
-    /// The path of the binary to run, with symlinks resolved.
-    pub executable: &'a Path,
-}
-
 impl Systemd {
     /// Returns the host's systemd, or `None` if the host was not booted with systemd.
     pub fn running() -> Option<Systemd> {
@@ -107,52 +96,31 @@ impl Systemd {
         Systemd { systemctl: systemctl.into(), units: units.into(), links: links.into() }
     }
 
-    /// Installs a unit that consists of a single file, and returns whether the file changed.
-    pub(crate) fn install_unit(&self, name: &str, text: &str) -> io::Result<bool> {
-        write_ours(&self.units.join(name), text)
-    }
-
-    /// Returns the contents of the unit file `name`, if it exists. Fails if `paxos-ctl` did not
+    /// Returns the contents of the unit's own file, if it exists. Fails if `paxos-ctl` did not
     /// write it.
-    pub(crate) fn unit_text(&self, name: &str) -> io::Result<Option<String>> {
-        read_ours(&self.units.join(name))
+    pub(crate) fn unit_text(&self, unit: &Unit) -> io::Result<Option<String>> {
+        read_ours(&self.units.join(&unit.file))
     }
 
-    /// Stops the single-file unit `name`, if it is installed, and waits until it has stopped.
-    pub(crate) fn stop_unit(&self, name: &str) -> io::Result<()> {
-        self.unit_text(name)?.map_or(Ok(()), |_text| self.stop_and_wait(name).map(drop))
+    /// Keeps the unit from starting at boot, until it is started again.
+    pub(crate) fn disable(&self, unit: &Unit) -> io::Result<()> {
+        self.run(&["disable", "--quiet", &unit.name]).map(drop)
     }
 
-    /// Keeps the single-file unit `name` from starting at boot, until it is launched again.
-    pub(crate) fn disable_unit(&self, name: &str) -> io::Result<()> {
-        if self.unit_text(name)?.is_some() {
-            self.run(&["disable", "--quiet", name])?;
-        }
-        Ok(())
-    }
-
-    /// Stops, disables and deletes the single-file unit `name`, if it is installed.
-    pub(crate) fn remove_unit(&self, name: &str) -> io::Result<()> {
-        if self.unit_text(name)?.is_none() {
-            return Ok(());
-        }
-        let state = self.stop_and_wait(name)?;
-        if state.enabled {
-            self.run(&["disable", "--quiet", name])?;
-        }
-        if state.active == "failed" {
-            self.run(&["reset-failed", name])?;
-        }
-        remove_ours(&self.units.join(name))?;
-        self.run(&["daemon-reload"]).map(drop)
-    }
-
-    /// Enables and starts the unit, and returns the pid once the process matches `identity`.
-    /// `changed` says whether the unit files have just been changed.
+    /// Installs, enables and starts the unit, and returns the pid once the process matches
+    /// `identity`. See [`Systemd::install`] for `text` and `executable`.
     ///
     /// A process that starts and then exits is not an error here, and its pid is still returned.
     /// The caller can find the reason for the exit in the service's log.
-    pub(crate) fn launch(&self, name: &str, changed: bool, identity: &Identity) -> io::Result<u32> {
+    pub(crate) fn start(
+        &self,
+        unit: &Unit,
+        text: Option<&str>,
+        executable: &Path,
+        identity: &Identity,
+    ) -> io::Result<u32> {
+        let name = &unit.name;
+        let changed = self.install(unit, text, executable)?;
         let before = self.show(name)?;
         if changed || before.stale {
             self.run(&["daemon-reload"])?;
@@ -194,31 +162,35 @@ impl Systemd {
         })
     }
 
-    /// Stops and disables the cluster's unit, and removes its drop-in and the symlink to its
-    /// binary. Keeps the unit template, which all clusters share.
-    ///
-    /// # Errors
-    /// Fails if the unit does not stop, a `systemctl` command fails, or a file cannot be removed.
-    pub fn forget(&self, cluster: &str) -> io::Result<()> {
-        let name = unit::name(cluster);
-        if self.stop_and_wait(&name)?.enabled {
-            self.run(&["disable", "--quiet", &name])?;
+    /// Stops and disables the unit, and removes its own file and the symlink to its binary. Keeps
+    /// the unit template, which all clusters share.
+    pub(crate) fn remove(&self, unit: &Unit) -> io::Result<()> {
+        let name = &unit.name;
+        // Fail before stopping a unit that `paxos-ctl` did not write.
+        let has_file = self.unit_text(unit)?.is_some();
+        let state = self.stop_and_wait(name)?;
+        if state.enabled {
+            self.disable(unit)?;
         }
-        let folder = self.units.join(unit::drop_in_folder(cluster));
-        if remove_ours(&folder.join(unit::DROP_IN))? {
-            // Ignore a failure to remove the directory, which may still contain the operator's own
-            // drop-ins.
-            let _not_empty = fs::remove_dir(&folder);
+        if state.active == "failed" {
+            self.run(&["reset-failed", name])?;
+        }
+        if has_file {
+            fs::remove_file(self.units.join(&unit.file))?;
+            // The directory may still contain the operator's own drop-ins.
+            let _not_empty = fs::remove_dir(self.units.join(format!("{name}.d")));
             self.run(&["daemon-reload"])?;
         }
-        let link = self.links.join(unit::program_name(cluster));
-        unless_missing(fs::remove_file(link)).map(|_removed| ())
+        if let Some(link) = &unit.link {
+            unless_missing(fs::remove_file(self.links.join(link)))?;
+        }
+        Ok(())
     }
 
     /// Removes the unit template. Call this only when no cluster has a node on this host.
     ///
     /// # Errors
-    /// The same as for [`Systemd::forget`].
+    /// Fails if the file cannot be removed, or a `systemctl` command fails.
     pub fn remove_template(&self) -> io::Result<()> {
         if remove_ours(&self.units.join(unit::TEMPLATE))? {
             self.run(&["daemon-reload"])?;
@@ -226,22 +198,26 @@ impl Systemd {
         Ok(())
     }
 
-    /// Installs a node's unit files and the symlink to its binary. Returns whether the unit files
-    /// changed.
-    pub(crate) fn install(&self, service: &Service<'_>) -> io::Result<bool> {
-        let mut changed = write_ours(&self.units.join(unit::TEMPLATE), &unit::template())?;
-        let folder = self.units.join(unit::drop_in_folder(service.cluster));
-        let path = folder.join(unit::DROP_IN);
-        match unit::drop_in(service.cluster, service.directory, service.listen) {
+    /// Writes `text` to the unit's own file, or removes that file if there is no text. For an
+    /// instance of the template, also writes the template and points the symlink at `executable`.
+    /// Returns whether a unit file changed.
+    fn install(&self, unit: &Unit, text: Option<&str>, executable: &Path) -> io::Result<bool> {
+        let mut changed = false;
+        if unit.link.is_some() {
+            changed = write_ours(&self.units.join(unit::TEMPLATE), &unit::template())?;
+        }
+        let path = self.units.join(&unit.file);
+        match text {
             Some(text) => {
-                fs::create_dir_all(&folder)?;
-                changed |= write_ours(&path, &text)?;
+                fs::create_dir_all(path.parent().unwrap_or(&self.units))?;
+                changed |= write_ours(&path, text)?;
             }
             None => changed |= remove_ours(&path)?,
         }
-        let link = self.links.join(unit::program_name(service.cluster));
-        if fs::read_link(&link).ok().as_deref() != Some(service.executable) {
-            system::replace_link(service.executable, &link)?;
+        if let Some(link) = unit.link.as_ref().map(|name| self.links.join(name))
+            && fs::read_link(&link).ok().as_deref() != Some(executable)
+        {
+            system::replace_link(executable, &link)?;
         }
         Ok(changed)
     }
@@ -254,31 +230,12 @@ impl Systemd {
     /// Runs `systemctl` and returns its standard output. Kills the command on a timeout. If the
     /// command fails, the error includes its standard error.
     fn run(&self, args: &[&str]) -> io::Result<String> {
-        let command_line = format!("systemctl {}", args.join(" "));
         let mut command = Command::new(&self.systemctl);
         // Force English, because our error messages quote the output of `systemctl`.
         command.args(args).arg("--no-ask-password").env("LC_ALL", "C");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot run {command_line}: {error}"))
-        })?;
-        // The output is short enough to fit in the pipe buffer, so it can be read after the command
-        // exits.
-        if poll_until(SYSTEMCTL_TIMEOUT, POLL_INTERVAL, || child.try_wait())?.is_none() {
-            let _ended_already = child.kill();
-            let _status = child.wait();
-            let message = format!("{command_line} timed out after {SYSTEMCTL_TIMEOUT:?}");
-            return Err(io::Error::new(io::ErrorKind::TimedOut, message));
-        }
-        let Output { status, stdout, stderr } = child.wait_with_output()?;
-        if status.success() {
-            return Ok(String::from_utf8_lossy(&stdout).into_owned());
-        }
-        let reason = match String::from_utf8_lossy(&stderr).trim() {
-            "" => status.to_string(),
-            reason => reason.to_owned(),
-        };
-        Err(io::Error::other(format!("{command_line}: {reason}")))
+        let output = capture(&mut command, SYSTEMCTL_TIMEOUT)
+            .map_err(|error| io::Error::other(format!("systemctl {} {error}", args.join(" "))))?;
+        Ok(String::from_utf8_lossy(&output).into_owned())
     }
 }
 
@@ -447,11 +404,8 @@ esac
         fn start(&self, directory: &str) -> io::Result<u32> {
             let executable = self.path("paxos");
             let listen = ["0.0.0.0:7022".to_owned()];
-            let directory = Path::new(directory);
-            let service =
-                Service { cluster: "c", directory, listen: &listen, executable: &executable };
-            let changed = self.systemd.install(&service)?;
-            self.systemd.launch(&unit::name(service.cluster), changed, &self.identity)
+            let drop_in = unit::drop_in("c", Path::new(directory), &listen);
+            self.systemd.start(&Unit::of_node("c"), drop_in.as_deref(), &executable, &self.identity)
         }
     }
 
@@ -549,11 +503,11 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
         fs::write(drop_ins.join("override.conf"), "[Service]\n").unwrap();
         fs::write(host.path("units/paxos@.service"), unit::template()).unwrap();
         host.set_state(&["ActiveState=inactive", "UnitFileState=enabled"]);
-        host.systemd.forget("c").unwrap();
+        host.systemd.remove(&Unit::of_node("c")).unwrap();
         assert_eq!(host.calls(), ["disable --quiet paxos@c.service", "daemon-reload"]);
         assert!(drop_ins.join("override.conf").exists() && !drop_ins.join(unit::DROP_IN).exists());
         host.set_state(&["ActiveState=inactive"]);
-        host.systemd.forget("c").unwrap();
+        host.systemd.remove(&Unit::of_node("c")).unwrap();
         assert!(host.calls().is_empty(), "removal is idempotent");
         host.systemd.remove_template().unwrap();
         host.systemd.remove_template().unwrap();
@@ -577,9 +531,12 @@ printf 'ActiveState=activating\nInvocationID=2\nUnitFileState=enabled\nMainPID=%
     fn errors_of_systemctl_are_quoted() {
         let host = FakeSystemd::new();
         let error = host.systemd.run(&["refuse"]).unwrap_err().to_string();
-        assert_eq!(error, "systemctl refuse: no such thing");
+        assert_eq!(error, "systemctl refuse failed with exit status: 1: no such thing");
         let nowhere = Systemd::new("/nowhere/systemctl", "/", "/");
         let error = nowhere.begin_stop(&unit::name("c")).unwrap_err().to_string();
-        assert!(error.starts_with("cannot run systemctl show"), "{error}");
+        assert!(
+            error.starts_with("systemctl show") && error.ends_with("is not installed"),
+            "{error}"
+        );
     }
 }

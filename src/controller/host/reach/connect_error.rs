@@ -3,9 +3,9 @@
 
 use super::child;
 use super::login::{Login, SSH};
-use crate::host::NodePaths;
 use crate::host::error::HostError;
 use crate::host::pod::{KUBECTL, PROGRAM, Pod};
+use crate::host::service::Service;
 use std::io;
 
 /// The hint for a missing `ssh`.
@@ -92,8 +92,12 @@ impl ConnectError {
     }
 
     /// Converts this error into a `HostError` for the given node and the operation `what`.
-    pub(crate) fn on_host(self, paths: &NodePaths, what: impl Into<String>) -> HostError {
-        HostError::new(paths, what, self.reason, self.hint)
+    pub(crate) fn on_host<'a>(
+        self,
+        service: impl Into<Service<'a>>,
+        what: impl Into<String>,
+    ) -> HostError {
+        HostError::new(service, what, self.reason, self.hint)
     }
 
     /// Builds an error from `stderr`, the error output of `ssh`. See [`SshExit::of`].

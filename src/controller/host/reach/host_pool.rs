@@ -28,7 +28,7 @@ use crate::host::error::HostError;
 use crate::host::examine::{Examined, Unexamined};
 use crate::host::interface::{FETCH, Host};
 use crate::host::protocol::{Answer, Call};
-use crate::host::sidecar::paths::SidecarPaths;
+use crate::host::service::Service;
 use crate::host::watch::Watched;
 use std::collections::HashMap;
 use std::path::Path;
@@ -58,12 +58,12 @@ impl HostPool {
         HostPool { hosts: Mutex::default(), watched }
     }
 
-    /// Returns the node's host, without connecting to it. Connecting here would hold the lock on
+    /// Returns the service's host, without connecting to it. Connecting here would hold the lock on
     /// `hosts`, so one slow host would block calls to all others.
-    fn host(&self, paths: &NodePaths) -> Arc<dyn Host> {
+    fn host(&self, service: Service<'_>) -> Arc<dyn Host> {
         let new = || -> Arc<dyn Host> {
             let watched = self.watched.clone();
-            match &paths.connection {
+            match service.connection() {
                 Connection::Local => Arc::new(LocalHost { watched, ..LocalHost::default() }),
                 Connection::Ssh(login) => {
                     Arc::new(RemoteHost::new(Destination::Host(login.clone()), watched))
@@ -72,25 +72,25 @@ impl HostPool {
             }
         };
         let mut hosts = self.hosts.lock().expect("the lock is not poisoned");
-        hosts.entry(paths.connection.clone()).or_insert_with(new).clone()
+        hosts.entry(service.connection().clone()).or_insert_with(new).clone()
     }
 }
 
 impl Host for HostPool {
     fn call(&self, call: Call) -> Result<Answer, HostError> {
-        let (ref paths, what) = call.subject();
-        let node = paths.node.clone();
-        let host = self.host(paths);
+        let (service, what) = call.subject();
+        let host = self.host(service);
         if call.takes_long() {
-            self.watched.during(&node, &what, || host.call(call))
+            let name = service.name();
+            self.watched.during(&name, &what, || host.call(call))
         } else {
             host.call(call)
         }
     }
 
-    fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
-        let receive = || self.host(paths).receive_executable(paths, source);
-        self.watched.during(&paths.node, "upload the binary", receive)
+    fn upload(&self, service: Service<'_>, source: &Path) -> Result<(), HostError> {
+        let upload = || self.host(service).upload(service, source);
+        self.watched.during(&service.name(), "upload the binary", upload)
     }
 
     fn fetch_executable(
@@ -99,29 +99,21 @@ impl Host for HostPool {
         running: Option<u32>,
         to: &Path,
     ) -> Result<(), HostError> {
-        let fetch = || self.host(paths).fetch_executable(paths, running, to);
+        let fetch = || self.host(paths.into()).fetch_executable(paths, running, to);
         self.watched.during(&paths.node, FETCH, fetch)
     }
 
-    fn receive_for_sidecar(
-        &self,
-        at: &Connection,
-        paths: &SidecarPaths,
-        source: &Path,
-    ) -> Result<(), HostError> {
-        self.host(&paths.as_node(at)).receive_for_sidecar(at, paths, source)
-    }
-
     fn architecture(&self, paths: &NodePaths) -> Option<String> {
-        self.host(paths).architecture(paths)
+        self.host(paths.into()).architecture(paths)
     }
 
     fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
-        self.host(paths).missing_addresses(paths)
+        self.host(paths.into()).missing_addresses(paths)
     }
 
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {
-        self.watched
-            .during(&paths.node, "inspect the host", || self.host(paths).examine(paths, source))
+        self.watched.during(&paths.node, "inspect the host", || {
+            self.host(paths.into()).examine(paths, source)
+        })
     }
 }

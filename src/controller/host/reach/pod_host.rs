@@ -16,6 +16,7 @@ use crate::host::examine::{Examined, Unexamined};
 use crate::host::interface::{Host, unexpected};
 use crate::host::pod::{PROGRAM, Pod, SETTINGS};
 use crate::host::protocol::{Answer, Call};
+use crate::host::service::Service;
 use crate::host::wait::{STOP_GRACE, check_stop_signal, poll_until};
 use crate::host::watch::Watched;
 use crate::host::{Halt, Halted, HostState, NodePaths};
@@ -69,8 +70,8 @@ impl Host for PodHost {
         }
     }
 
-    fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
-        self.agent.receive_executable(paths, source)
+    fn upload(&self, service: Service<'_>, source: &Path) -> Result<(), HostError> {
+        self.agent.upload(service, source)
     }
 
     fn examine(&self, paths: &NodePaths, source: &Path) -> Result<Examined, Unexamined> {
@@ -88,7 +89,7 @@ impl PodHost {
         let call = Call::Find { paths: paths.clone(), executable: None, files: Vec::new() };
         match self.agent.call(call)? {
             Answer::Found(found) => Ok(*found),
-            response => Err(unexpected(paths, "inspect the pod", &response)),
+            response => Err(unexpected(&paths.node, "inspect the pod", &response)),
         }
     }
 

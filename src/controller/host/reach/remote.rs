@@ -9,17 +9,15 @@
 //! running node.
 
 use super::connect_error::ConnectError;
-use super::login::Login;
 use super::remote_process::Destination;
 use super::session::{Session, log_in};
-use crate::host::connection::Connection;
 use crate::host::error::HostError;
 use crate::host::examine::{Examined, FailedAt, Unexamined};
 use crate::host::interface::{FETCH, Host, unexpected};
 use crate::host::lock::LockOwner;
 use crate::host::protocol::{Answer, Call, Reply};
-use crate::host::sidecar::call::{AGENT as SIDECAR_AGENT, SidecarCall, SidecarState, Task};
-use crate::host::sidecar::paths::SidecarPaths;
+use crate::host::service::Service;
+use crate::host::sidecar::call::{SidecarCall, SidecarState, Task};
 use crate::host::wait::poll_until;
 use crate::host::watch::Watched;
 use crate::host::{Halted, HostState, Layout, NodePaths, names, release};
@@ -67,8 +65,8 @@ impl Host for RemoteHost {
             Call::Renew(_) => self.renew(&call),
             Call::Release(paths) => self.release(paths, &call),
             _ => {
-                let (ref paths, what) = call.subject();
-                let mut session = self.connected(paths, &what)?;
+                let (service, what) = call.subject();
+                let mut session = self.connected(service, &what)?;
                 match Session::request(&mut session, &call)? {
                     Some(response) => Ok(response),
                     None => Self::respond_without_agent(&mut session, &call),
@@ -77,12 +75,16 @@ impl Host for RemoteHost {
         }
     }
 
-    fn receive_executable(&self, paths: &NodePaths, source: &Path) -> Result<(), HostError> {
+    fn upload(&self, service: Service<'_>, source: &Path) -> Result<(), HostError> {
+        let install = |session: &mut Option<Session>, source: &Path| {
+            Session::install(session, &self.target, service, source, &self.watched)
+                .map_err(|error| error.on_host(service, "install the executable"))
+        };
+        let Service::Node(paths) = service else {
+            return self.with_sidecar(service, |session| install(session, source).map(drop));
+        };
         let source = release::for_host(source, || self.architecture(paths));
-        let installed =
-            Session::install(&mut self.session(), &self.target, paths, &source, &self.watched);
-        let executable =
-            installed.map_err(|error| error.on_host(paths, "install the executable"))?;
+        let executable = install(&mut self.session(), &source)?;
         self.call(Call::Adopt { paths: paths.clone(), executable }).map(|_done| ())
     }
 
@@ -100,28 +102,14 @@ impl Host for RemoteHost {
         fetched.map_err(|error| error.on_host(paths, FETCH))
     }
 
-    fn receive_for_sidecar(
-        &self,
-        at: &Connection,
-        paths: &SidecarPaths,
-        source: &Path,
-    ) -> Result<(), HostError> {
-        self.with_sidecar(at, paths, |session, login| {
-            let private = !paths.is_system_wide();
-            let program = paths.program();
-            Session::put(session, login, private, source, &program, SIDECAR_AGENT, |_, _| {})
-                .map_err(|error| error.on_host(&paths.as_node(at), "install the binary"))
-        })
-    }
-
     fn architecture(&self, paths: &NodePaths) -> Option<String> {
         // Ignore a connection error, because the next call reports it.
-        let session = self.connected(paths, "inspect the host").ok()?;
+        let session = self.connected(paths.into(), "inspect the host").ok()?;
         session.as_ref()?.architecture().map(str::to_owned)
     }
 
     fn missing_addresses(&self, paths: &NodePaths) -> Result<Vec<String>, HostError> {
-        let mut session = self.connected(paths, "inspect the host")?;
+        let mut session = self.connected(paths.into(), "inspect the host")?;
         let reply = Session::exchange(&mut session, &Reply::address_query(paths))?;
         Ok(reply.map_or_else(Vec::new, |reply| reply.missing_addresses))
     }
@@ -154,7 +142,7 @@ impl RemoteHost {
         self.executables.lock().expect("the lock is not poisoned")
     }
 
-    fn connect(&self, paths: &NodePaths) -> Result<Session, ConnectError> {
+    fn connect(&self, service: Service<'_>) -> Result<Session, ConnectError> {
         let mut failed = self.failed.lock().expect("the lock is not poisoned");
         if let Some((at, error)) = failed.as_ref()
             && at.elapsed() < TRY_AGAIN_AFTER
@@ -162,8 +150,8 @@ impl RemoteHost {
             return Err(error.clone());
         }
         let mut agents = Vec::from_iter(self.executables().iter().cloned());
-        agents.sort_by_key(|executable| *executable != paths.executable());
-        let connected = Session::open(&self.target, paths, &agents);
+        agents.sort_by_key(|executable| *executable != service.executable());
+        let connected = Session::open(&self.target, service, &agents);
         *failed = connected.as_ref().err().map(|error| (Instant::now(), error.clone()));
         connected
     }
@@ -172,54 +160,53 @@ impl RemoteHost {
     /// for an error message.
     fn connected(
         &self,
-        paths: &NodePaths,
+        service: Service<'_>,
         what: &str,
     ) -> Result<MutexGuard<'_, Option<Session>>, HostError> {
         let mut session = self.session();
         // Only an agent can see processes. If the host has none so far, because the previous calls
         // were about a directory without a binary, this call's directory may have one.
-        let is_new = self.executables().insert(paths.executable());
+        let is_new = self.executables().insert(service.executable());
         if is_new && matches!(*session, Some(Session::Shell(_))) {
             *session = None;
         }
         if session.is_none() {
-            *session = Some(self.connect(paths).map_err(|error| error.on_host(paths, what))?);
-            self.acquire_again(&mut session, paths, what)?;
+            *session = Some(self.connect(service).map_err(|error| error.on_host(service, what))?);
+            self.acquire_again(&mut session, service, what)?;
         }
         Ok(session)
     }
 
     /// Sends a call to the agent. Returns `None` if the host has no agent.
     fn request(&self, call: &Call) -> Result<Option<Answer>, HostError> {
-        let (ref paths, what) = call.subject();
-        Session::request(&mut *self.connected(paths, &what)?, call)
+        let (service, what) = call.subject();
+        Session::request(&mut *self.connected(service, &what)?, call)
     }
 
     /// Runs `work` with a session for the given sidecar. Operations on the sidecars of one host run
     /// one at a time.
     fn with_sidecar<T>(
         &self,
-        at: &Connection,
-        paths: &SidecarPaths,
-        work: impl FnOnce(&mut Option<Session>, &Login) -> Result<T, HostError>,
+        sidecar: Service<'_>,
+        work: impl FnOnce(&mut Option<Session>) -> Result<T, HostError>,
     ) -> Result<T, HostError> {
-        let unreached = |error: ConnectError| error.on_host(&paths.as_node(at), "reach its host");
-        let no_pod = || ConnectError::new("it is a pod", "add a sidecar to the pod's manifest");
-        let login = at.login().ok_or_else(no_pod).map_err(unreached)?;
+        let executable = sidecar.executable();
         let mut kept = self.sidecar.lock().expect("the lock is not poisoned");
-        let open =
-            || Session::over_ssh(login, !paths.is_system_wide(), &[paths.program()], SIDECAR_AGENT);
-        let own = kept.take().filter(|(program, _)| *program == paths.program());
-        let mut session = Some(own.map_or_else(open, |(_, own)| Ok(own)).map_err(unreached)?);
-        let result = work(&mut session, login)?;
-        *kept = session.map(|session| (paths.program(), session));
+        let own = kept.take().filter(|(program, _)| *program == executable);
+        let mut session = Some(match own {
+            Some((_, session)) => session,
+            None => Session::open(&self.target, sidecar, std::slice::from_ref(&executable))
+                .map_err(|error| error.on_host(sidecar, "reach its host"))?,
+        });
+        let result = work(&mut session)?;
+        *kept = session.map(|session| (executable, session));
         Ok(result)
     }
 
     fn sidecar_request(&self, about: &SidecarCall, call: &Call) -> Result<Answer, HostError> {
-        self.with_sidecar(&about.connection, &about.paths, |session, _| {
+        let (sidecar, what) = call.subject();
+        self.with_sidecar(sidecar, |session| {
             let architecture = session.as_ref().and_then(Session::architecture).map(str::to_owned);
-            let (paths, what) = call.subject();
             let found = match (Session::request(session, call)?, session.as_mut(), &about.action) {
                 (Some(Answer::Sidecar(found)), ..) => Ok(*found),
                 // The agent refused the call.
@@ -248,7 +235,7 @@ impl RemoteHost {
             if !is_followed || found.is_err() {
                 *session = None;
             }
-            let found = found.map_err(|error| error.on_host(&paths, what))?;
+            let found = found.map_err(|error| error.on_host(sidecar, what))?;
             Ok(Answer::Sidecar(SidecarState { architecture, ..found }.into()))
         })
     }
@@ -258,7 +245,7 @@ impl RemoteHost {
     fn acquire_again(
         &self,
         session: &mut Option<Session>,
-        paths: &NodePaths,
+        service: Service<'_>,
         what: &str,
     ) -> Result<(), HostError> {
         let held: Vec<(NodePaths, LockOwner)> = self.holders().values().cloned().collect();
@@ -269,10 +256,10 @@ impl RemoteHost {
                     let reason = format!("lost the lock on this host to {}", busy.who);
                     let audit = ctl_hint!("see what the other run did ({})", "audit");
                     let hint = ctl_hint!("{audit}, then continue: {}", "resume");
-                    return Err(HostError::new(paths, what, reason, hint));
+                    return Err(HostError::new(service, what, reason, hint));
                 }
                 Some(Answer::Held(None)) => self.record_lock(&at, &holder, true),
-                Some(response) => return Err(unexpected(paths, what, &response)),
+                Some(response) => return Err(unexpected(&service.name(), what, &response)),
                 None => {}
             }
         }
@@ -330,12 +317,12 @@ impl RemoteHost {
         session: &mut Option<Session>,
         call: &Call,
     ) -> Result<Answer, HostError> {
-        let (ref paths, what) = call.subject();
+        let (service, what) = call.subject();
         // The response for a host without a node. It is correct only if the data directory is
         // missing too, which is checked below.
         let none = match call {
             Call::Find { files, .. } => {
-                let mut found = Self::inspect_by_shell(session, paths)?;
+                let mut found = Self::inspect_by_shell(session, service)?;
                 found.files = files.iter().map(|name| Self::read_by_shell(session, name)).collect();
                 return Ok(Answer::Found(Box::new(found)));
             }
@@ -345,16 +332,17 @@ impl RemoteHost {
             Call::Remove(_) => Answer::Left(Vec::new()),
             _ => {
                 let reason = "nothing is installed on the host";
-                return Err(HostError::new(paths, what, reason, "deploy again"));
+                return Err(HostError::new(service, what, reason, "deploy again"));
             }
         };
-        if Self::inspect_by_shell(session, paths)?.directory {
-            let executable = paths.executable();
-            let directory = paths.directory.display();
-            let reason =
-                format!("{} is missing, although {directory} exists", executable.display());
+        if Self::inspect_by_shell(session, service)?.directory {
+            let reason = format!(
+                "{} is missing, although {} exists",
+                service.executable().display(),
+                service.directory().display()
+            );
             let hint = "deploy again to reinstall the binary, then retry this command";
-            return Err(HostError::new(paths, what, reason, hint));
+            return Err(HostError::new(service, what, reason, hint));
         }
         Ok(none)
     }
@@ -372,14 +360,14 @@ impl RemoteHost {
     /// Inspects a host without an agent, through the shell.
     fn inspect_by_shell(
         session: &mut Option<Session>,
-        paths: &NodePaths,
+        service: Service<'_>,
     ) -> Result<HostState, HostError> {
         let Some(Session::Shell(bootstrap)) = session.as_mut() else {
             return Ok(HostState::default());
         };
-        bootstrap.look(&paths.directory).map_err(|error| {
+        bootstrap.look(&service.directory()).map_err(|error| {
             *session = None;
-            error.on_host(paths, "inspect the host")
+            error.on_host(service, "inspect the host")
         })
     }
 
@@ -403,12 +391,12 @@ impl RemoteHost {
         let failed = |failed_at, what| {
             move |error: ConnectError| Unexamined { failed_at, error: error.on_host(paths, what) }
         };
-        let connected = Session::open(&self.target, paths, &agents);
+        let connected = Session::open(&self.target, paths.into(), &agents);
         let connected = connected.map_err(failed(FailedAt::Reach, "log in"))?;
         let source = release::for_architecture(source, connected.architecture());
         if let Session::Shell(_) = session.insert(connected) {
             let installed =
-                Session::install(&mut session, &self.target, paths, &source, &self.watched);
+                Session::install(&mut session, &self.target, paths.into(), &source, &self.watched);
             installed.map_err(failed(FailedAt::Program, "run the binary on the host"))?;
         }
         Ok(())

@@ -11,11 +11,12 @@ use super::remote_process::{Destination, RemoteProcess};
 use crate::host::agent::remains::READ_TIMEOUT;
 use crate::host::error::HostError;
 use crate::host::executable::binary_info;
-use crate::host::protocol::{AGENT, Answer, Call, Hello, PROTOCOL, Reply};
+use crate::host::protocol::{AGENT, Answer, Call, Hello, PROTOCOL, Reply, SIDECAR_AGENT};
+use crate::host::service::Service;
 use crate::host::sidecar::call::Task;
 use crate::host::wait::poll_until;
 use crate::host::watch::Watched;
-use crate::host::{Layout, NodePaths, names, system};
+use crate::host::{names, system};
 use paxos_ssh_interface::wire::agent_frame::read_frame;
 use rand::RngExt;
 use std::io;
@@ -53,22 +54,31 @@ pub(crate) enum Session {
 }
 
 impl Session {
-    /// Connects to a node's host. For an SSH host, `agents` lists the possible paths of the agent's
-    /// executable, in order of preference.
+    /// Connects to the service's host and starts the agent. On an SSH host, the agent runs from the
+    /// first path in `agents` that exists there.
     pub(crate) fn open(
         target: &Destination,
-        paths: &NodePaths,
+        service: Service<'_>,
         agents: &[PathBuf],
     ) -> Result<Session, ConnectError> {
-        match target {
-            Destination::Host(login) => {
-                Session::over_ssh(login, paths.layout == Layout::Own, agents, AGENT)
-            }
+        let login = match target {
+            Destination::Host(login) => login,
             // A pod has no bootstrap shell to fall back on, so fail if the agent does not start.
             Destination::Pod(pod) => {
-                Ok(Session::Agent(greet(RemoteProcess::at_pod(pod, &pod.agent())?)??))
+                return Ok(Session::Agent(greet(RemoteProcess::at_pod(pod, &pod.agent())?)??));
+            }
+        };
+        let private = !service.is_system_wide();
+        let mut bootstrap = log_in(login, private, agents)?;
+        if let Some(executable) = bootstrap.found.take() {
+            match greet(bootstrap.become_agent(&executable, agent_subcommand(service))?)? {
+                Ok(agent) => return Ok(Session::Agent(agent)),
+                // Treat a binary that cannot run (because it is truncated or built for another
+                // architecture) as missing. The next deployment replaces it.
+                Err(_) => bootstrap = log_in(login, private, &[])?,
             }
         }
+        Ok(Session::Shell(Box::new(bootstrap)))
     }
 
     /// Returns the output of `uname -m` on the host, or `None` for a pod.
@@ -79,33 +89,12 @@ impl Session {
         }
     }
 
-    /// Logs in to the host and starts the agent, using the first path in `agents` that exists
-    /// there. `subcommand` is the hidden subcommand that makes the executable run as an agent. If
-    /// `private` is true, files are created with umask 077.
-    pub(crate) fn over_ssh(
-        login: &Login,
-        private: bool,
-        agents: &[PathBuf],
-        subcommand: &str,
-    ) -> Result<Session, ConnectError> {
-        let mut bootstrap = log_in(login, private, agents)?;
-        if let Some(executable) = bootstrap.found.take() {
-            match greet(bootstrap.become_agent(&executable, subcommand)?)? {
-                Ok(agent) => return Ok(Session::Agent(agent)),
-                // Treat a binary that cannot run (because it is truncated or built for another
-                // architecture) as missing. The next deployment replaces it.
-                Err(_) => bootstrap = log_in(login, private, &[])?,
-            }
-        }
-        Ok(Session::Shell(Box::new(bootstrap)))
-    }
-
-    /// Uploads `source` to the node's installation path and starts it as the agent. Returns the
+    /// Uploads `source` to the service's installation path and starts it as the agent. Returns the
     /// path on the host.
     pub(crate) fn install(
         session: &mut Option<Session>,
         target: &Destination,
-        paths: &NodePaths,
+        service: Service<'_>,
         source: &Path,
         watched: &Watched,
     ) -> Result<PathBuf, ConnectError> {
@@ -119,28 +108,11 @@ impl Session {
             let hint = "set paxos_binary to the path of a paxos binary for the host";
             ConnectError::new(reason, hint)
         })?;
-        let executable = match paths.layout {
-            Layout::Own | Layout::Image => paths.executable(),
-            Layout::System { .. } => system::version_path(&version, &digest),
+        let executable = if service.has_versions() {
+            system::version_path(&version, &digest)
+        } else {
+            service.executable()
         };
-        let sent = |sent, total| watched.sent(&paths.node, sent, total);
-        let private = paths.layout == Layout::Own;
-        Session::put(session, login, private, source, &executable, AGENT, sent)?;
-        Ok(executable)
-    }
-
-    /// Uploads `source` to the path `executable` and starts it. `subcommand` is the hidden
-    /// subcommand that makes the executable run as an agent.
-    pub(crate) fn put(
-        session: &mut Option<Session>,
-        login: &Login,
-        private: bool,
-        source: &Path,
-        executable: &Path,
-        subcommand: &str,
-        sent: impl Fn(u64, u64),
-    ) -> Result<(), ConnectError> {
-        let (digest, _version) = binary_info(source).map_err(|error| unreadable(source, &error))?;
         let mut bootstrap = match session.take() {
             Some(Session::Shell(bootstrap)) => *bootstrap,
             older => {
@@ -148,12 +120,15 @@ impl Session {
                 // new session over the old session's connection, and closing the old session would
                 // close both.
                 drop(older);
-                log_in(login, private, &[])?
+                log_in(login, !service.is_system_wide(), &[])?
             }
         };
-        bootstrap.put(source, &digest, executable, sent)?;
-        *session = Some(Session::Agent(greet(bootstrap.become_agent(executable, subcommand)?)??));
-        Ok(())
+        let name = service.name();
+        bootstrap
+            .put(source, &digest, &executable, |sent, total| watched.sent(&name, sent, total))?;
+        let agent = bootstrap.become_agent(&executable, agent_subcommand(service))?;
+        *session = Some(Session::Agent(greet(agent)??));
+        Ok(executable)
     }
 
     /// Sends a call to the agent. Returns `None` if no agent is running. Closes the session if the
@@ -174,15 +149,22 @@ impl Session {
         let limit = timeout_for(call);
         let resolved = agent.home.as_deref().and_then(|home| call.resolved(home));
         let response: io::Result<Answer> = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
-        let (ref paths, what) = call.subject();
+        let (service, what) = call.subject();
         match response {
-            Ok(response) => Ok(Some(Reply::decode(response.into_result(paths)?))),
+            Ok(response) => Ok(Some(Reply::decode(response.into_result(service)?))),
             Err(error) => {
-                let error = agent.explain(&error).on_host(paths, what);
+                let error = agent.explain(&error).on_host(service, what);
                 *session = None;
                 Err(error)
             }
         }
+    }
+}
+
+fn agent_subcommand(service: Service<'_>) -> &'static str {
+    match service {
+        Service::Node(_) => AGENT,
+        Service::Sidecar(_) => SIDECAR_AGENT,
     }
 }
 
@@ -209,7 +191,7 @@ fn timeout_for(call: &Call) -> Duration {
 }
 
 /// Logs in to a host. Retries if the sshd rejects the connection because too many logins are in
-/// progress.
+/// progress. If `private` is true, files are created with umask 077.
 pub(super) fn log_in(
     login: &Login,
     private: bool,
@@ -253,6 +235,7 @@ fn greet(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::host::NodePaths;
 
     #[test]
     fn calls_that_read_the_log_wait_longer_than_the_agent() {

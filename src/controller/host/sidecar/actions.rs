@@ -6,12 +6,14 @@
 use super::call::{Files, Setup, SidecarCall, SidecarState, Task};
 use super::paths::{ACCOUNT, CERTIFICATE, KEY, KNOWN_HOSTS, OWNER, SSH_CONFIG, SidecarPaths};
 use super::report::Report;
-use super::{client_cas, copies, log, paths, service};
-use crate::host::agent::installed;
-use crate::host::agent::logind::KilledAtLogout;
+use super::{client_cas, copies, lifecycle, paths};
+use crate::host::agent::inspect::log_tail;
+use crate::host::agent::local::context;
+use crate::host::agent::{installed, service};
 use crate::host::executable::{compare, describe, sha256};
 use crate::host::found::FileState;
 use crate::host::remove::remove_known;
+use crate::host::service::Service;
 use crate::host::wait::poll_until;
 use crate::host::{system, unless_missing};
 use paxos_ssh_interface::transport::pki::certify::{self, Certificate};
@@ -32,19 +34,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const SENT: [&str; 3] = [SSH_CONFIG, KNOWN_HOSTS, CERTIFICATE];
 
 pub(crate) fn execute(
-    SidecarCall { paths, owners, action, .. }: &SidecarCall,
+    SidecarCall { paths, owners, action }: &SidecarCall,
 ) -> Result<SidecarState, Failure> {
     must_be_ours(paths, owners)?;
-    let unable = |what: &'static str| move |error| failure(paths, what, &error);
     match action {
-        Task::Look(setup) => inspect(paths, setup.as_ref()).map_err(unable("inspect it")),
-        Task::Prepare { owner } => prepare(paths, owner).map_err(unable("generate its key")),
+        Task::Look(setup) => Ok(context(paths, "inspect it", inspect(paths, setup.as_ref()))?),
+        Task::Prepare { owner } => Ok(context(paths, "generate its key", prepare(paths, owner))?),
         Task::Install { files, reload, refresh } => {
-            let before = Report::of(paths).filter(|_| *reload);
-            let changed = install(paths, files).map_err(unable("write its files"))?;
+            let before = if *reload { Report::of(paths) } else { None };
+            let changed = context(paths, "write its files", install(paths, files))?;
             let copies =
                 copies::recorded(paths).and_then(|it| copies::compare(paths, &it, *refresh));
-            let copies = copies.map_err(unable("copy its files"))?;
+            let copies = context(paths, "copy its files", copies)?;
             let certificate = files.get(CERTIFICATE);
             let expected = Expected {
                 reloads: before.map(|before| before.reloads + u64::from(changed)),
@@ -56,36 +57,21 @@ pub(crate) fn execute(
             }
             Ok(SidecarState { copies, ..SidecarState::default() })
         }
-        Task::Start(setup) => {
-            service::restart(paths, setup).map_err(unable("start it"))?;
-            wait_for_node(paths).map(|()| SidecarState::default())
+        Task::Start(setup) => restart(paths, Some(setup)),
+        Task::Restart => restart(paths, None),
+        Task::Stop => {
+            lifecycle::stop(paths)?;
+            Ok(SidecarState::default())
         }
         Task::Log(lines) => {
-            let log = log::tail(paths, *lines).map_err(unable("read its log"))?;
-            Ok(SidecarState { log, ..SidecarState::default() })
+            Ok(SidecarState { log: log_tail(paths.into(), *lines)?, ..SidecarState::default() })
         }
-        Task::Remove => remove(paths).map_err(unable("remove it")),
-        Task::Stop => {
-            service::stop(paths).map_err(unable("stop it")).map(|()| SidecarState::default())
-        }
-        Task::Restart => {
-            let found = inspect(paths, None).map_err(unable("inspect it"))?;
-            service::restart_as_installed(paths, found.group()).map_err(unable("start it"))?;
-            wait_for_node(paths).map(|()| SidecarState::default())
+        Task::Remove => {
+            service::remove_unit(paths.into())?;
+            lifecycle::stop_process(paths)?;
+            Ok(context(paths, "remove it", remove_files(paths))?)
         }
     }
-}
-
-fn failure(paths: &SidecarPaths, what: &str, error: &io::Error) -> Failure {
-    let name = &paths.name;
-    let hint = if let Some(hint) = KilledAtLogout::hint_for(error) {
-        hint
-    } else if error.kind() == io::ErrorKind::PermissionDenied && paths.is_system_wide() {
-        format!("set ansible_become: true for {name}, or install without root: paxos_sidecar_dir")
-    } else {
-        format!("correct that on {name} or in the inventory, and repeat the command")
-    };
-    Failure::new(Code::Internal, format!("sidecar {name}: cannot {what}: {error}"), hint)
 }
 
 /// Fails if the sidecar's `owner` file exists and matches none of `owners`, which means that the
@@ -93,8 +79,7 @@ fn failure(paths: &SidecarPaths, what: &str, error: &io::Error) -> Failure {
 fn must_be_ours(paths: &SidecarPaths, owners: &[String]) -> Result<(), Failure> {
     let name = &paths.name;
     let path = paths.file(OWNER);
-    let owner = unless_missing(fs::read_to_string(&path));
-    let owner = owner.map_err(|error| failure(paths, "inspect it", &error))?;
+    let owner = context(paths, "inspect it", unless_missing(fs::read_to_string(&path)))?;
     if owner.is_none_or(|owner| owners.contains(&owner)) {
         return Ok(());
     }
@@ -121,10 +106,10 @@ fn public_key(paths: &SidecarPaths) -> io::Result<Option<String>> {
 
 /// Returns the sidecar's state. Given a `setup`, also checks whether the sidecar runs with it.
 fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState> {
-    let pid = paths.identity().find();
+    let pid = Service::Sidecar(paths).pid();
     let report = pid.and_then(|_| Report::of(paths));
     let mut found =
-        SidecarState { pid, report, key: public_key(paths)?, ..service::read_settings(paths)? };
+        SidecarState { pid, report, key: public_key(paths)?, ..lifecycle::read_settings(paths)? };
     found.supports_stop = true;
     found.supports_log = true;
     found.installed_clusters = installed::clusters().into_iter().map(|it| it.name).collect();
@@ -147,7 +132,7 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
         && recorded == setup.copies
         && found.copies.iter().all(|copy| !copy.differs && copy.fault.is_none())
         && (!setup.needs_token || paths.file(paths::TOKEN).try_exists()?)
-        && service::has_unit(paths, setup)?;
+        && lifecycle::has_unit(paths, setup)?;
     if let Some(digest) = unless_missing(sha256(&paths.program()))? {
         found.program = Some(hex::encode(digest));
         found.binary = describe(&paths.program());
@@ -205,7 +190,7 @@ fn install(paths: &SidecarPaths, files: &Files) -> io::Result<bool> {
 
 fn not_working(paths: &SidecarPaths, what: &str) -> Failure {
     let message = format!("sidecar {}: {what}", paths.name);
-    Failure::new(Code::Internal, message, service::log_hint(paths))
+    Failure::new(Code::Internal, message, lifecycle::log_hint(paths))
 }
 
 /// The values that a sidecar's status report should show once it has loaded the installed files.
@@ -242,7 +227,7 @@ impl Expected {
 /// Waits until the sidecar has loaded the installed files. Returns immediately if the sidecar is
 /// stopped, because it will load the files when it starts.
 fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Failure> {
-    if expected.reloads.is_none() && paths.identity().find().is_none() {
+    if expected.reloads.is_none() && Service::Sidecar(paths).pid().is_none() {
         return Ok(());
     }
     let mut missing = None;
@@ -253,16 +238,17 @@ fn wait_for_reload(paths: &SidecarPaths, expected: &Expected) -> Result<(), Fail
     missing.map_or(Ok(()), |what| Err(not_working(paths, &what)))
 }
 
-/// Waits until the sidecar has connected to a node. It does not wait for a quorum, because a
-/// cluster outage does not mean that the sidecar was installed incorrectly.
-fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
+/// Restarts the sidecar and waits until it has connected to a node. It does not wait for a quorum,
+/// because a cluster outage does not mean that the sidecar was installed incorrectly.
+fn restart(paths: &SidecarPaths, setup: Option<&Setup>) -> Result<SidecarState, Failure> {
+    lifecycle::restart(paths, setup)?;
     let mut trouble = None;
     let poll = || match Report::of(paths) {
         Some(report) => {
             trouble = report.trouble;
-            Ok(report.is_connected.then_some(()))
+            Ok(report.is_connected.then(SidecarState::default))
         }
-        None if paths.identity().find().is_none() => {
+        None if Service::Sidecar(paths).pid().is_none() => {
             Err(not_working(paths, "it exited right after starting"))
         }
         None => Ok(None),
@@ -273,8 +259,7 @@ fn wait_for_node(paths: &SidecarPaths) -> Result<(), Failure> {
     })
 }
 
-fn remove(paths: &SidecarPaths) -> io::Result<SidecarState> {
-    service::remove(paths)?;
+fn remove_files(paths: &SidecarPaths) -> io::Result<SidecarState> {
     let mut directories = vec![
         paths.run_directory(),
         paths.state_directory(),
@@ -290,7 +275,7 @@ fn remove(paths: &SidecarPaths) -> io::Result<SidecarState> {
         left.extend(others.iter().map(|path| path.display().to_string()));
         let _not_empty = directory.parent().map(fs::remove_dir);
     }
-    service::update_command(paths);
+    lifecycle::update_command(paths);
     Ok(SidecarState { left, ..SidecarState::default() })
 }
 
@@ -308,6 +293,7 @@ mod tests {
             cluster: "c".into(),
             directory: Some(directory.clone()),
             supervised: false,
+            connection: Default::default(),
         };
         let group = || inspect(&paths, None).unwrap().group().map(str::to_owned);
         let write = |text| fs::write(paths.file(paths::SETTINGS), text).unwrap();

@@ -6,18 +6,11 @@
 
 use super::paths::{ACCOUNT, SidecarPaths};
 use super::report::Report;
-use crate::host::connection::Connection;
 use crate::host::found::OtherBinary;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-
-/// An alias for the hidden subcommand that runs the agent, used for sidecar calls.
-pub const AGENT: &str = "become-sidecar-agent";
-
-/// The hidden subcommand that runs a sidecar under the built-in supervisor.
-pub const SUPERVISED_SIDECAR: &str = "become-sidecar";
 
 /// The start of a comment line in the sidecar's settings file. The rest of the line is the Unix
 /// group that owns the sockets.
@@ -32,8 +25,6 @@ pub(crate) type Files = BTreeMap<String, String>;
 /// A request to operate on a sidecar. The response is a [`SidecarState`] or a failure.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SidecarCall {
-    #[serde(skip)]
-    pub(crate) connection: Connection,
     #[serde(rename = "place")]
     pub(crate) paths: SidecarPaths,
     /// The accepted contents of the sidecar's `owner` file, which identifies the cluster and host

@@ -30,7 +30,7 @@ pub(crate) type Originals = BTreeMap<String, PathBuf>;
 
 /// Maps the name of each copy to the contents of its source, or to the reason why the source is
 /// unusable.
-type Contents = BTreeMap<String, Result<Pem, String>>;
+pub(super) type Contents = BTreeMap<String, Result<Pem, String>>;
 
 pub(crate) fn password_file(number: usize) -> String {
     format!("etcd_password_{number}")

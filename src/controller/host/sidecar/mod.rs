@@ -6,10 +6,10 @@
 //!
 //! * `call` defines the controller's requests, and `actions` executes them.
 //! * `paths` defines the locations of the sidecar's files.
-//! * `service` starts and stops the process, in the same way as for a node.
+//! * `lifecycle` adds the steps that only a sidecar needs to starting and stopping a service.
 //! * `copies` installs TLS files and passwords.
 //! * `client_cas` checks the CA file with which the sidecar verifies TLS clients.
-//! * `report` queries the state of a running sidecar, and `log` reads its log.
+//! * `report` queries the state of a running sidecar.
 //!
 //! A sidecar's private key and access token never leave its host. A sidecar that belongs to another
 //! cluster is never changed.
@@ -18,7 +18,6 @@ pub(crate) mod actions;
 pub mod call;
 pub(crate) mod client_cas;
 pub(crate) mod copies;
-mod log;
+mod lifecycle;
 pub(crate) mod paths;
 pub(crate) mod report;
-pub(crate) mod service;

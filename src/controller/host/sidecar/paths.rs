@@ -5,9 +5,8 @@
 //! settings.
 
 use crate::host::connection::Connection;
-use crate::host::process::Identity;
-use crate::host::unit::{FILES_MAX, HARDENING, MARK, STOP_TIMEOUT};
-use crate::host::{Layout, NodePaths, names};
+use crate::host::names;
+use crate::host::unit::{FILES_MAX, HARDENING, MARK, STOP_TIMEOUT, Unit};
 use paxos_ssh_interface::wire::error::Code;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -60,6 +59,9 @@ pub struct SidecarPaths {
     pub(crate) directory: Option<PathBuf>,
     /// Whether the sidecar is restarted after a crash.
     pub(crate) supervised: bool,
+    /// How the controller reaches the host. This field is not sent to the host.
+    #[serde(skip)]
+    pub(crate) connection: Connection,
 }
 
 impl SidecarPaths {
@@ -101,36 +103,20 @@ impl SidecarPaths {
         self.program_directory().join(names::EXECUTABLE)
     }
 
-    pub(crate) fn identity(&self) -> Identity {
-        Identity {
-            executable: self.program(),
-            any_version: false,
-            settings: self.file(SETTINGS),
-            pid_file: self.run_directory().join(PID),
-        }
+    /// Returns the advice for a problem with the sidecar's files or settings.
+    pub(crate) fn correction_hint(&self) -> String {
+        format!("correct that on {} or in the inventory, and repeat the command", self.name)
     }
 
-    /// Describes the sidecar as a `NodePaths`, so that the code for uploading binaries and
-    /// reporting errors can be shared with nodes.
-    pub(crate) fn as_node(&self, connection: &Connection) -> NodePaths {
-        NodePaths {
-            node: format!("sidecar {}", self.name),
-            directory: self.program_directory(),
-            listen: Vec::new(),
-            layout: Layout::Own,
-            supervised: self.supervised,
-            connection: connection.clone(),
-        }
-    }
-
-    pub(crate) fn unit_name(&self) -> String {
-        format!("{ACCOUNT}@{}.service", self.cluster)
+    pub(crate) fn unit(&self) -> Unit {
+        let name = format!("{ACCOUNT}@{}.service", self.cluster);
+        Unit { file: name.clone().into(), name, link: None }
     }
 
     /// Returns the text of the sidecar's systemd unit. The sockets will belong to `group`.
-    pub(crate) fn unit(&self, group: &str) -> String {
+    pub(crate) fn unit_text(&self, group: &str) -> String {
         let cluster = &self.cluster;
-        let name = self.unit_name();
+        let name = self.unit().name;
         let program = self.program();
         let settings = self.file(SETTINGS);
         let program = program.display();

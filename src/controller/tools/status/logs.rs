@@ -5,13 +5,12 @@
 //! buffered briefly so that late arrivals can be sorted in, and lost connections are retried
 //! indefinitely. The order is based on the nodes' wall clocks, and is used only for display.
 
-use super::sidecar_logs::{Followed, SidecarLog};
+use super::sidecar_logs::{self, SidecarLog};
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::client::{Contact, QUERY_TIMEOUT};
 use crate::facts::placement::homes::must_be_here;
 use crate::host::NodePaths;
-use crate::host::wait::in_parallel;
 use paxos_ssh_client::endpoint::{ChannelEvent, NodeEndpoint};
 use paxos_ssh_interface::command::show::event::{Moment, ProtocolEvent};
 use paxos_ssh_interface::command::words::logs::LOG_LINES_MAX;
@@ -126,7 +125,7 @@ pub fn merged_logs(
     };
     let sources: Vec<Source> = nodes.iter().map(source).collect();
     if request.follow {
-        follow_sidecars(sidecars.to_vec(), request.lines, sender.clone());
+        sidecar_logs::follow_all(sidecars.to_vec(), request.lines, sender.clone());
     }
     drop(sender);
     let count = sources.len();
@@ -152,37 +151,6 @@ pub fn merged_logs(
             }
         }
     })
-}
-
-/// Follows the logs of `sidecars` in the background, and logs in to only a few hosts at a time.
-/// Nobody waits for the threads, because a host may block them when the user presses Ctrl-C.
-fn follow_sidecars(sidecars: Vec<SidecarLog>, lines: usize, queue: mpsc::Sender<Shown>) {
-    std::thread::spawn(move || {
-        in_parallel(&sidecars, |log| follow_sidecar(log.clone(), lines, queue.clone()));
-    });
-}
-
-/// Logs in to a sidecar's host, and then starts a thread that sends its lines to `queue`.
-fn follow_sidecar(log: SidecarLog, lines: usize, queue: mpsc::Sender<Shown>) {
-    let window = log.read_window(lines);
-    std::thread::spawn(move || {
-        let mut at = Moment::default();
-        log.follow(lines, window, |event| {
-            let shown = match event {
-                Followed::Trouble(text) => Shown::ConnectError(text),
-                Followed::Line(text) => {
-                    // A line without a timestamp inherits the previous timestamp.
-                    at = time_of(&text).unwrap_or(at);
-                    Shown::Line(NodeLine {
-                        at,
-                        node: log.sidecar.key_name(),
-                        body: Body::Line(text),
-                    })
-                }
-            };
-            queue.blocking_send(shown).is_ok()
-        });
-    });
 }
 
 fn all_failed_error(failures: &[String]) -> Failure {
@@ -386,7 +354,7 @@ fn parse_line(line: &[u8]) -> Result<(Option<Moment>, Body), String> {
 }
 
 /// Parses the leading timestamp of a text or JSON log line.
-fn time_of(line: &str) -> Option<Moment> {
+pub(super) fn time_of(line: &str) -> Option<Moment> {
     let line = line.strip_prefix("{\"timestamp\":\"").unwrap_or(line);
     let end = line.find([' ', '"']).unwrap_or(line.len());
     let time = humantime::parse_rfc3339(&line[..end]).ok()?;

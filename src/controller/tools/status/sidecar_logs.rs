@@ -1,13 +1,17 @@
 //! Reads the logs of sidecars through their hosts, for `paxos-ctl logs`.
 
+use super::logs::{Body, NodeLine, Shown, time_of};
 use crate::facts::cluster::Cluster;
 use crate::facts::sidecars::Sidecar;
 use crate::host::interface::Host;
 use crate::host::sidecar::call::{SidecarState, Task};
+use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
+use paxos_ssh_interface::command::show::event::Moment;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc::Sender;
 
 /// How often a log that is being followed is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -23,18 +27,17 @@ pub struct SidecarLog {
     host: Arc<dyn Host>,
 }
 
-/// An event of a log that is being followed.
-pub(super) enum Followed {
-    Line(String),
-    /// Some lines are missing, or will arrive late.
-    Trouble(String),
-}
-
-/// Why a sidecar's log could not be read.
-pub(super) struct ReadError {
-    failure: Failure,
-    /// Whether reading cannot succeed until the operator deploys or upgrades the sidecar.
-    is_permanent: bool,
+/// Follows the logs in the background, and logs in to only a few hosts at a time. Nobody waits for
+/// the threads, because a host may block them when the user presses Ctrl-C.
+pub(super) fn follow_all(logs: Vec<SidecarLog>, lines: usize, queue: Sender<Shown>) {
+    let start = move |log: &SidecarLog| {
+        // The first read logs in to the host.
+        let window = log.read_window(lines);
+        let log = log.clone();
+        let queue = queue.clone();
+        std::thread::spawn(move || log.follow(lines, window, &queue));
+    };
+    std::thread::spawn(move || in_parallel(&logs, start));
 }
 
 impl SidecarLog {
@@ -44,15 +47,13 @@ impl SidecarLog {
         sidecars.into_iter().map(log).collect()
     }
 
-    pub fn last_lines(&self, lines: usize) -> Result<Vec<String>, Failure> {
-        self.read(lines).map_err(|error| error.failure)
-    }
-
     fn execute(&self, task: Task) -> Result<SidecarState, Failure> {
         self.sidecar.execute_on(&*self.host, self.keys.as_deref(), task)
     }
 
-    fn read(&self, lines: usize) -> Result<Vec<String>, ReadError> {
+    /// Returns the end of the log. Fails with [`Code::NotFound`] if reading cannot succeed until
+    /// the operator deploys or upgrades the sidecar.
+    pub fn last_lines(&self, lines: usize) -> Result<Vec<String>, Failure> {
         let failure = match self.execute(Task::Log(lines)) {
             Ok(found) => return Ok(found.log),
             Err(failure) => failure,
@@ -64,30 +65,31 @@ impl SidecarLog {
             Ok(found) if !found.supports_log => {
                 ("is too old to send its log", ctl_hint!("upgrade it: {}", "upgrade"))
             }
-            _ => return Err(ReadError { failure, is_permanent: false }),
+            _ => return Err(failure),
         };
         let message = format!("{} {reason}", self.sidecar.key_name());
-        Err(ReadError { failure: Failure::new(Code::NotFound, message, hint), is_permanent: true })
+        Err(Failure::new(Code::NotFound, message, hint))
     }
 
-    /// Reads the end of the log for [`SidecarLog::follow`]. The first call logs in to the host.
-    pub(super) fn read_window(&self, lines: usize) -> Result<Vec<String>, ReadError> {
-        self.read(lines.max(WINDOW_LINES))
+    fn read_window(&self, lines: usize) -> Result<Vec<String>, Failure> {
+        self.last_lines(lines.max(WINDOW_LINES))
     }
 
-    /// Passes the last `lines` lines to `send`, and then each new line, until `send` returns false
+    /// Sends the last `lines` lines to `queue`, and then each new line, until the queue is closed
     /// or an error is permanent. `window` is the first result of [`SidecarLog::read_window`].
     #[expect(clippy::disallowed_methods, reason = "the agent only responds to requests")]
-    pub(super) fn follow(
+    fn follow(
         &self,
         lines: usize,
-        mut window: Result<Vec<String>, ReadError>,
-        mut send: impl FnMut(Followed) -> bool,
+        mut window: Result<Vec<String>, Failure>,
+        queue: &Sender<Shown>,
     ) {
+        let node = self.sidecar.key_name();
+        let send = |shown| _ = queue.blocking_send(shown);
+        let mut at = Moment::default();
         let mut before: Option<Vec<String>> = None;
         let mut is_outage_reported = false;
-        loop {
-            let mut events = Vec::new();
+        while !queue.is_closed() {
             match window {
                 Ok(now) => {
                     let shown = match &before {
@@ -95,25 +97,26 @@ impl SidecarLog {
                         None => now.len().saturating_sub(lines),
                     };
                     if before.is_some() && shown == 0 && now.len() >= WINDOW_LINES {
-                        let name = self.sidecar.key_name();
-                        events.push(Followed::Trouble(format!("{name}: lines were skipped")));
+                        send(Shown::ConnectError(format!("{node}: lines were skipped")));
                     }
-                    events.extend(now[shown..].iter().cloned().map(Followed::Line));
+                    for text in &now[shown..] {
+                        // A line without a timestamp inherits the previous timestamp.
+                        at = time_of(text).unwrap_or(at);
+                        let body = Body::Line(text.clone());
+                        send(Shown::Line(NodeLine { at, node: node.clone(), body }));
+                    }
                     before = Some(now);
                     is_outage_reported = false;
                 }
-                Err(ReadError { failure, is_permanent: true }) => {
-                    send(Followed::Trouble(format!("{}; {}", failure.message, failure.hint)));
+                Err(failure) if failure.code == Code::NotFound => {
+                    send(Shown::ConnectError(format!("{}; {}", failure.message, failure.hint)));
                     return;
                 }
-                Err(ReadError { failure, .. }) if !is_outage_reported => {
-                    events.push(Followed::Trouble(format!("{}; retrying", failure.message)));
+                Err(failure) if !is_outage_reported => {
+                    send(Shown::ConnectError(format!("{}; retrying", failure.message)));
                     is_outage_reported = true;
                 }
                 Err(_) => {}
-            }
-            if !events.into_iter().all(&mut send) {
-                return;
             }
             std::thread::sleep(POLL_INTERVAL);
             window = self.read_window(lines);

@@ -6,9 +6,9 @@ use super::process::ps;
 use super::protocol::Digest;
 use paxos_ssh_interface::wire::build::Build;
 use std::collections::HashMap;
-use std::fs;
-use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, SystemTime};
@@ -80,6 +80,28 @@ pub(crate) fn compare(
         same = inode(&runs)? == inode(installed)? || sha256(&runs)? == *wanted;
     }
     Ok(if same { FileState::Same } else { FileState::Differs })
+}
+
+/// Copies an executable to `target` atomically and durably. Reports progress by calling `copied`
+/// with the bytes copied so far and the total size.
+pub(crate) fn copy(source: &Path, target: &Path, copied: impl Fn(u64, u64)) -> io::Result<()> {
+    let temporary = target.with_file_name(".paxos.new");
+    let mut from = File::open(source)?;
+    let mut to = OpenOptions::new();
+    let mut to = to.write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
+    let total = from.metadata()?.len();
+    let mut done = 0;
+    while let chunk @ 1.. = io::copy(&mut from.by_ref().take(CHUNK_BYTES as u64), &mut to)? {
+        done += chunk;
+        copied(done, total);
+    }
+    to.set_permissions(fs::Permissions::from_mode(0o755))?;
+    to.sync_all()?;
+    // Close the file before it gets its final name, because a file that is open for writing cannot
+    // be executed.
+    drop(to);
+    fs::rename(&temporary, target)?;
+    File::open(target.with_file_name("."))?.sync_all()
 }
 
 /// The number of bytes of an ELF header needed to identify the architecture.

@@ -8,14 +8,14 @@
 //!
 //! Each copy takes about 30 MB for each architecture.
 
-use super::executable::sha256;
+use super::executable::{copy, sha256};
 use super::{release, unless_missing};
 use paxos_ssh_interface::wire::build::Build;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 /// The subdirectory of the keys directory that holds the copies.
@@ -79,26 +79,14 @@ impl Program {
         };
         let folder = path.parent().unwrap_or(keys_dir);
         DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(unable)?;
-        let temporary = folder.join(".paxos.new");
-        let copy = |file: &Path, path: &Path| -> io::Result<()> {
-            let mut to = OpenOptions::new();
-            let mut to = to.write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
-            io::copy(&mut File::open(file)?, &mut to)?;
-            to.sync_all()?;
-            // Close the copy before it gets its final name, because a file that is open for writing
-            // cannot be executed.
-            drop(to);
-            fs::rename(&temporary, path)?;
-            File::open(folder)?.sync_all()
-        };
         for other in release::others(file) {
             let kept = folder.join(other.file_name().unwrap_or_default());
             if sha256(&kept).ok() != Some(sha256(&other).map_err(unable)?) {
-                copy(&other, &kept).map_err(unable)?;
+                copy(&other, &kept, |_, _| {}).map_err(unable)?;
             }
         }
         if !path.exists() {
-            copy(file, &path).map_err(unable)?;
+            copy(file, &path, |_, _| {}).map_err(unable)?;
         }
         self.verify_copy(keys_dir)
     }

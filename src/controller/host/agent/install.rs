@@ -3,18 +3,17 @@
 use super::command_link::CommandLink;
 use super::local::context;
 use crate::host::error::HostError;
-use crate::host::executable::CHUNK_BYTES;
 use crate::host::service::Service;
 use crate::host::watch::Watched;
-use crate::host::{Layout, NodePaths, in_keys, mount, names, started, system};
+use crate::host::{Layout, NodePaths, executable, in_keys, mount, names, started, system};
 use paxos_ssh_interface::files::is_out_of_space;
 use paxos_ssh_interface::transport::pki::certify::{self, Certificate};
 use paxos_ssh_interface::transport::pki::identity::{BUNDLE, HOST_CERTIFICATE, PEER_CERTIFICATE};
 use paxos_ssh_interface::transport::pki::no_follow::{self, Confined};
 use paxos_ssh_interface::transport::pki::node_key;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -167,33 +166,11 @@ pub(crate) fn receive_executable(
     watched: &Watched,
 ) -> Result<(), HostError> {
     check_not_noexec(service, "install the binary")?;
-    let directory = service.directory();
-    context(service, "create its directory", private_directory(&directory))?;
+    context(service, "create its directory", private_directory(&service.directory()))?;
     let target = service.executable();
-    let temporary = directory.join(format!(".{}.new", names::EXECUTABLE));
-    let copy = || -> io::Result<()> {
-        let mut to = OpenOptions::new();
-        let mut to = to.write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
-        let mut from = File::open(source)?;
-        let mut copied = 0;
-        let total = from.metadata()?.len();
-        loop {
-            let chunk = io::copy(&mut from.by_ref().take(CHUNK_BYTES as u64), &mut to)?;
-            if chunk == 0 {
-                break;
-            }
-            copied += chunk;
-            watched.sent(&service.name(), copied, total);
-        }
-        to.set_permissions(fs::Permissions::from_mode(0o755))?;
-        to.sync_all()?;
-        // Close the file before it is installed, because a file that is open for writing cannot be
-        // executed.
-        drop(to);
-        fs::rename(&temporary, &target)?;
-        File::open(&directory)?.sync_all()
-    };
-    context(service, format!("copy {} to {}", source.display(), target.display()), copy())
+    let name = service.name();
+    let copied = executable::copy(source, &target, |sent, total| watched.sent(&name, sent, total));
+    context(service, format!("copy {} to {}", source.display(), target.display()), copied)
 }
 
 /// Makes `executable`, which is already on the host, the current version of a system-wide

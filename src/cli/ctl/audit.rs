@@ -5,7 +5,7 @@ use super::interrupt::RunGuard;
 use super::progress::{ProgressReporter, StepEnd};
 use super::reply::Reply;
 use crate::{exit, output};
-use paxos_ssh_controller::apply::deploy::resume::how_to_go_on;
+use paxos_ssh_controller::apply::runs::resume::how_to_go_on;
 use paxos_ssh_controller::facts::cluster::{Cluster, StepCallback};
 use paxos_ssh_controller::facts::journal;
 use paxos_ssh_controller::facts::journal::Journal;

@@ -1,7 +1,7 @@
 //! The flags of `paxos-ctl deploy` that remove or replace members.
 
 use clap::Args;
-use paxos_ssh_controller::apply::deploy::operation::DeployOptions;
+use paxos_ssh_controller::apply::runs::operation::DeployOptions;
 use paxos_ssh_controller::plan::MemberOptions;
 
 #[derive(Args, Clone)]

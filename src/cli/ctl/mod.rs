@@ -56,10 +56,10 @@ use lifecycle::{
     destroy, kill, restart, start_with_sidecars, status, stop_nodes, stop_with_sidecars, verify,
 };
 use open::{open, split};
-use paxos_ssh_controller::apply::deploy::operation::DeployOptions;
 use paxos_ssh_controller::apply::deploy::sidecar_control::is_sidecar;
 use paxos_ssh_controller::apply::kubernetes::keys_secret::KeysSecret;
 use paxos_ssh_controller::apply::left_to_kubernetes::reject_for_pods;
+use paxos_ssh_controller::apply::runs::operation::DeployOptions;
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_interface::advice::with_invocation;
 use paxos_ssh_interface::command::words::request::Format;

@@ -2,11 +2,11 @@
 
 use super::reply::Reply;
 use crate::exit;
-use paxos_ssh_controller::apply::deploy::operation::DeployOptions;
 use paxos_ssh_controller::apply::deploy::replaced::{
     change_of_program, changes_any, kept_programs,
 };
-use paxos_ssh_controller::apply::deploy::resume::unfinished_work;
+use paxos_ssh_controller::apply::runs::operation::DeployOptions;
+use paxos_ssh_controller::apply::runs::resume::unfinished_work;
 use paxos_ssh_controller::desired::{Desired, NodeSpec, state_directory};
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_controller::facts::found::Facts;

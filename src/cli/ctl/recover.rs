@@ -8,10 +8,10 @@ use super::progress::reporter;
 use super::reply::Reply;
 use crate::exit;
 use clap::Args;
-use paxos_ssh_controller::apply::deploy::operation::Operation;
 use paxos_ssh_controller::apply::recover::{
     self, Recovered, RecoveredSlots, Survivor, SurvivorReport, inspect_survivors,
 };
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::{Cluster, StepCallback};
 use paxos_ssh_controller::host::unit;
 use paxos_ssh_interface::advice::Command;

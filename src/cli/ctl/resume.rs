@@ -8,11 +8,11 @@ use super::recover;
 use super::reply::Reply;
 use super::scale::scale_to;
 use crate::{exit, keys, output};
-use paxos_ssh_controller::apply::deploy::operation::Operation;
-use paxos_ssh_controller::apply::deploy::resume::{
+use paxos_ssh_controller::apply::nodes::wait_until_serving;
+use paxos_ssh_controller::apply::runs::operation::Operation;
+use paxos_ssh_controller::apply::runs::resume::{
     Remaining, describe, other_unfinished, remaining, run_to_resume,
 };
-use paxos_ssh_controller::apply::nodes::wait_until_serving;
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_interface::command::words::request::Format;
 use paxos_ssh_interface::wire::error::Failure;

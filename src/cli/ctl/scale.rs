@@ -5,7 +5,7 @@ use super::deploy::{Invocation, execute_plan, plan_with_repair, show_and_confirm
 use super::reply::Reply;
 use clap::Args;
 use paxos_ssh_controller::apply::deploy::member_steps::save_voters;
-use paxos_ssh_controller::apply::deploy::operation::Operation;
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_controller::facts::gather::gather;
 use paxos_ssh_controller::plan::planner::plan;

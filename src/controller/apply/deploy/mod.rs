@@ -14,9 +14,6 @@
 //! * `sidecars` deploys the sidecars, and `reconcile` and `applications` support the Helm chart.
 //! * `sidecar_control` stops and starts sidecars without deploying anything.
 //! * [`destroy`] deletes the cluster, after the safety checks in `destroy_check`.
-//! * `operation` describes a command in the journal, where `paxos-ctl` records each of its runs.
-//! * `resume` finds the remaining work of an interrupted run, and `superseded` decides whether a
-//!   later run has taken over that work.
 
 pub mod applications;
 pub mod destroy;
@@ -24,17 +21,14 @@ pub(crate) mod destroy_check;
 mod member_requests;
 pub mod member_steps;
 pub(crate) mod moving;
-pub mod operation;
 mod preconditions;
 pub mod raise;
 pub mod reconcile;
 pub mod replaced;
 pub mod restore;
-pub mod resume;
 pub mod revisions;
 pub mod sidecar_control;
 pub(crate) mod sidecars;
-mod superseded;
 pub mod upgrade;
 
 use super::nodes::NodeManager;

@@ -1,9 +1,9 @@
 //! The extra steps of `paxos-ctl k8s reconcile`, which runs a deployment without an operator
 //! present.
 
-use super::operation::DeployOptions;
 use crate::apply::kubernetes::apply::why_not_running;
 use crate::apply::kubernetes::workload::Workload;
+use crate::apply::runs::operation::DeployOptions;
 use crate::facts::cluster::Cluster;
 use crate::facts::placement::host_records::recorded_nodes;
 use crate::host::wait::poll_until;

@@ -13,9 +13,9 @@
 //! The state file also records whether the last change was an upgrade or a rollback. Without that
 //! record, repeating a failed `rollback` would undo the rollback and return to the newer binary.
 
-use super::operation::Operation;
 use super::raise::reported_or_stored_version;
 use super::replaced::{FetchedBinary, download_sources};
+use crate::apply::runs::operation::Operation;
 use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
 use crate::facts::old_releases::why_too_old;
@@ -129,7 +129,7 @@ impl ProgramChange {
 
 /// Returns the binary that the cluster ran before its last upgrade. After a rollback this is still
 /// the same binary, so a second rollback never undoes the first.
-pub(super) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
+pub(crate) fn previous(cluster: &Cluster) -> Result<Program, Failure> {
     let state = cluster.deployed_state()?;
     // `is_back` means that the last change was a rollback, whose target is in `program`.
     let previous = if state.is_back { state.program } else { state.previous };

@@ -6,7 +6,7 @@
 //! of `paxos-ctl keys` are in
 //! [`rotation::operation`](crate::apply::rotation::operation).
 
-use super::revisions::{from_args, to_arg};
+use crate::apply::deploy::revisions::{from_args, to_arg};
 use crate::facts::journal::Run;
 use crate::plan::MemberOptions;
 use paxos_ssh_interface::wire::error::{Code, Failure};

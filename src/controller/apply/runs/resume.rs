@@ -6,9 +6,9 @@
 //! progress of a restart is read from the journal.
 
 use super::operation::{DeployOptions, Operation, REPEAT_HINT};
-use super::restore::is_begun;
 use super::superseded::{Leftovers, unfinished_runs};
-use super::upgrade::previous;
+use crate::apply::deploy::restore::is_begun;
+use crate::apply::deploy::upgrade::previous;
 use crate::apply::nodes::restart_step;
 use crate::apply::rotation::operation::{KeyOperation, PREFIX, RENEW, epoch};
 use crate::apply::rotation::repair::REPAIR;

@@ -7,11 +7,12 @@ use super::lifecycle::restart;
 use super::recover;
 use super::reply::Reply;
 use super::scale::scale_to;
-use crate::{exit, keys, output};
+use crate::keys::KeysCommand;
+use crate::{exit, output};
 use paxos_ssh_controller::apply::nodes::wait_until_serving;
 use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::apply::runs::resume::{
-    Remaining, describe, other_unfinished, remaining, run_to_resume,
+    describe, other_unfinished, remaining, run_to_resume,
 };
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_interface::command::words::request::Format;
@@ -39,30 +40,18 @@ pub(super) fn resume(
 fn complete(
     cluster: &mut Cluster,
     given: Invocation<'_>,
-    remaining: Remaining,
+    operation: Operation,
 ) -> Result<Reply, Failure> {
-    let operation = match remaining {
-        Remaining::Nodes(operation) => operation,
-        Remaining::Keys(operation) => {
-            return keys::rotate::resume(cluster, &given.desired.people, operation, given.format);
-        }
-    };
+    let keys = KeysCommand { cluster, left_out: &[], format: given.format };
+    // A deployment ends by waiting until the cluster serves requests. It may have been interrupted
+    // during that wait, which a new plan does not repeat.
+    let when_serving = |reply, cluster: &Cluster| wait_until_serving(cluster).map(|()| reply);
     match operation {
-        Operation::Deploy(options) => {
-            let reply = deploy(cluster, given, options)?;
-            wait_until_serving(cluster)?;
-            Ok(reply)
-        }
+        Operation::Deploy(options) => when_serving(deploy(cluster, given, options)?, cluster),
         Operation::Upgrade { binary, .. } => {
-            let reply = upgrade(cluster, given, &binary)?;
-            wait_until_serving(cluster)?;
-            Ok(reply)
+            when_serving(upgrade(cluster, given, &binary)?, cluster)
         }
-        Operation::Rollback { .. } => {
-            let reply = rollback(cluster, given)?;
-            wait_until_serving(cluster)?;
-            Ok(reply)
-        }
+        Operation::Rollback { .. } => when_serving(rollback(cluster, given)?, cluster),
         Operation::Raise(version) => raise(cluster, given, version),
         Operation::Scale(voters) => scale_to(cluster, given, voters),
         // Every node has been restarted already. Do not call `restart`, which treats an empty list
@@ -78,5 +67,15 @@ fn complete(
         Operation::Recover { from, lost, revision } => {
             recover::execute(cluster, &from, &lost, revision, given.format)
         }
+        Operation::RotateCa { role, goal, .. } => keys.rotate(role, goal),
+        Operation::RotateNode { node, .. } => keys.rotate_node(&node),
+        Operation::RenewAll(role) => keys.renew_all(role),
+        Operation::UndoRotation { .. } => keys.roll_back(),
+        Operation::ResumeKeys(goal) => keys.resume(goal, false),
+        // If the trust bundle already contains the revocation, this only delivers the bundle.
+        Operation::Revoke { target, reason, request } => {
+            keys.revoke(&target, &reason, request, false, &given.desired.people)
+        }
+        Operation::Renew(args) => keys.renew_again(&args),
     }
 }

@@ -13,7 +13,7 @@ use paxos_ssh_controller::apply::credentials_folder::CredentialsFolder;
 use paxos_ssh_controller::apply::nodes::exclusive::ClusterLock;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::Delivered;
-use paxos_ssh_controller::apply::rotation::operation::KeyOperation;
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_controller::keys::files::parse_public;
 use paxos_ssh_controller::keys::issued::{RevocationCause, new_request};
@@ -224,13 +224,13 @@ fn deliver_revocation(
     request: &str,
     format: Format,
 ) -> Result<Vec<Delivered>, Failure> {
-    let operation = KeyOperation::Revoke {
+    let operation = Operation::Revoke {
         target: format!("person:{name}"),
         reason: REASON.to_owned(),
         request: Some(request.to_owned()),
     };
     let cause = RevocationCause { reason: REASON, request: Some(request) };
-    journaled(cluster, operation.verb(), &operation.args(0), &mut reporter(format), |on_step| {
+    journaled(cluster, operation.verb(), &operation.args(), &mut reporter(format), |on_step| {
         KeyManager::of(cluster).deliver_narrowing(issuer, name, cause, on_step)
     })
 }

@@ -26,8 +26,8 @@ use issue::{Issue, issue};
 use paxos_ssh_controller::apply::credentials_folder::folder_in_config;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::Delivered;
-use paxos_ssh_controller::apply::rotation::operation::KeyOperation;
 use paxos_ssh_controller::apply::rotation::rotate::Goal;
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::{Cluster, StepCallback};
 use paxos_ssh_controller::keys::issued::{Issued, IssuedState};
 use paxos_ssh_controller::keys::{ConfigFiles, OPERATOR};
@@ -254,7 +254,7 @@ impl KeysCommand<'_> {
     /// sidecars.
     pub(super) fn run<T>(
         self,
-        operation: &KeyOperation,
+        operation: &Operation,
         work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.run_journaled(operation, |manager, on_step| {
@@ -263,20 +263,19 @@ impl KeysCommand<'_> {
         })
     }
 
-    /// Shows the plan of an operation, and runs `work` with a journal.
+    /// Runs `work` as a journaled operation.
     fn run_journaled<T>(
         self,
-        operation: &KeyOperation,
+        operation: &Operation,
         work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let args = operation.args(match operation {
-            // These operations show no plan, and do not record the trust bundle's epoch.
-            KeyOperation::Revoke { .. } | KeyOperation::Renew(_) => 0,
-            _ => self.show_plan(operation)?,
-        });
-        journaled(self.cluster, operation.verb(), &args, &mut reporter(self.format), |on_step| {
-            work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, on_step)
-        })
+        journaled(
+            self.cluster,
+            operation.verb(),
+            &operation.args(),
+            &mut reporter(self.format),
+            |on_step| work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, on_step),
+        )
     }
 }
 

@@ -6,9 +6,9 @@ use crate::{exit, output};
 use clap::Args;
 use paxos_ssh_controller::apply::credentials_folder::CredentialsFolder;
 use paxos_ssh_controller::apply::kubernetes::ApplicationSecret;
-use paxos_ssh_controller::apply::rotation::operation::KeyOperation;
 use paxos_ssh_controller::apply::rotation::renewal::{Renewal, RenewalRequest};
 use paxos_ssh_controller::apply::rotation::schedule::{UNIT_DIRECTORY, Unit, install, units_of};
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_controller::keys::KeysError;
 use paxos_ssh_interface::command::show::escape::harmless;
@@ -102,7 +102,7 @@ impl KeysCommand<'_> {
         let args = [nodes, &people.args()].concat();
         let mut renewal = None;
         // If any certificate could not be renewed, the journal records the run as failed.
-        let ran = self.run(&KeyOperation::Renew(args), |keys, on_step| {
+        let ran = self.run(&Operation::Renew(args), |keys, on_step| {
             let renewal = renewal.insert(keys.renew(&wanted, on_step)?);
             renewal.failure().map_or(Ok(()), Err)
         });
@@ -114,7 +114,7 @@ impl KeysCommand<'_> {
     }
 
     /// Like [`KeysCommand::renew`], but takes the arguments from the journal of an interrupted run.
-    pub(super) fn renew_again(self, args: &[String]) -> Result<Reply, Failure> {
+    pub(crate) fn renew_again(self, args: &[String]) -> Result<Reply, Failure> {
         let (nodes, people) = PeopleArgs::split(args);
         self.renew(&nodes, &people)
     }

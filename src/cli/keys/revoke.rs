@@ -6,7 +6,7 @@
 use super::{KeysCommand, delivered_reply};
 use crate::ctl::reply::Reply;
 use crate::output::warn;
-use paxos_ssh_controller::apply::rotation::operation::KeyOperation;
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::desired::PlainKey;
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_controller::keys::KeysError;
@@ -162,7 +162,7 @@ pub(crate) fn revocation_text(revocation: &Revocation) -> String {
 impl KeysCommand<'_> {
     /// Runs `keys revoke`. `resumed` identifies the interrupted command to continue, if any.
     /// `take_over` takes the host locks from a hung `paxos-ctl`.
-    pub(super) fn revoke(
+    pub(crate) fn revoke(
         self,
         what: &str,
         reason: &str,
@@ -181,7 +181,7 @@ impl KeysCommand<'_> {
         // A resumed command reuses this ID, which lets it find the revocation that it has signed.
         let request = resumed.unwrap_or_else(new_request);
         let cause = RevocationCause { reason, request: Some(&request) };
-        let operation = KeyOperation::Revoke {
+        let operation = Operation::Revoke {
             target: what.to_owned(),
             reason: reason.to_owned(),
             request: Some(request.clone()),

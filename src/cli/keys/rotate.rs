@@ -10,10 +10,8 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use paxos_ssh_controller::apply::rotation::catch_up::HostsReport;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::DeliveryState;
-use paxos_ssh_controller::apply::rotation::operation::{KeyOperation, epoch};
 use paxos_ssh_controller::apply::rotation::rotate::{Goal, Rotated};
-use paxos_ssh_controller::desired::PlainKey;
-use paxos_ssh_controller::facts::cluster::Cluster;
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::keys::ca_stages::Phase;
 use paxos_ssh_interface::command::words::request::Format;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
@@ -53,6 +51,13 @@ pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
     names.map(|name| Goal::named(&name).expect("clap validated the name"))
 }
 
+/// The part of a CA rotation that a command carries out.
+struct Rotation {
+    /// The CA to replace, or `None` to continue the unfinished rotation.
+    new_ca: Option<CaRole>,
+    goal: Goal,
+}
+
 impl KeysCommand<'_> {
     pub(super) fn rotate_what(self, what: &RotationArgs, goal: Goal) -> Result<Reply, Failure> {
         match what {
@@ -64,10 +69,10 @@ impl KeysCommand<'_> {
         }
     }
 
-    fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
-        let operation = KeyOperation::RotateNode(node.to_owned());
-        let work = self.run(&operation, |keys, on_step| keys.rotate_node(node, on_step));
-        let replaced = work?;
+    pub(crate) fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
+        let epoch = self.show_plan(None)?;
+        let operation = Operation::RotateNode { node: node.to_owned(), epoch: Some(epoch) };
+        let replaced = self.run(&operation, |keys, on_step| keys.rotate_node(node, on_step))?;
         let key = &replaced.key;
         let revoked = &replaced.revoked;
         let lines = revoked.lines().join(", ");
@@ -82,8 +87,9 @@ impl KeysCommand<'_> {
         Ok(delivered_reply(text, json, &replaced.delivered))
     }
 
-    fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
-        let operation = KeyOperation::RenewAll(role);
+    pub(crate) fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
+        self.show_plan(None)?;
+        let operation = Operation::RenewAll(role);
         let renewed = self.run(&operation, |keys, on_step| keys.renew_all(role, on_step))?;
         let text = if renewed.names.is_empty() {
             format!("there are no {role} certificates to renew\n")
@@ -97,8 +103,9 @@ impl KeysCommand<'_> {
         Ok(delivered_reply(text, json, &renewed.delivered))
     }
 
-    fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
-        let operation = KeyOperation::RotateCa(role, goal);
+    pub(crate) fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
+        let epoch = self.show_plan(Some(Rotation { new_ca: Some(role), goal }))?;
+        let operation = Operation::RotateCa { role, goal, epoch: Some(epoch) };
         let rotated = self.run_journaled(&operation, |keys, on_step| {
             let rotated = keys.rotate(role, goal, on_step)?;
             if !rotated.is_paused {
@@ -109,14 +116,16 @@ impl KeysCommand<'_> {
         self.rotated(&rotated)
     }
 
-    pub(super) fn roll_back(self) -> Result<Reply, Failure> {
-        let operation = KeyOperation::RollBack;
+    pub(crate) fn roll_back(self) -> Result<Reply, Failure> {
+        let epoch = self.show_plan(Some(Rotation { new_ca: None, goal: Goal::Undone }))?;
+        let operation = Operation::UndoRotation { epoch: Some(epoch) };
         let rotated = self.run(&operation, |keys, on_step| keys.roll_back(on_step))?;
         self.rotated(&rotated)
     }
 
     pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
-        let work = self.run_journaled(&KeyOperation::Resume(goal), |keys, on_step| {
+        self.show_plan(Some(Rotation { new_ca: None, goal }))?;
+        let work = self.run_journaled(&Operation::ResumeKeys(goal), |keys, on_step| {
             let (rotated, delivered) = keys.resume(goal, take_over, on_step)?;
             if rotated.as_ref().is_none_or(|it| !it.is_paused) {
                 keys.deliver_to_sidecars(on_step)?;
@@ -133,20 +142,20 @@ impl KeysCommand<'_> {
     /// Updates the keys directory from the hosts, and prints the planned steps unless the output
     /// format is JSON. Returns the epoch (version) of the trust bundle that the operation starts
     /// from.
-    pub(super) fn show_plan(self, operation: &KeyOperation) -> Result<u64, Failure> {
+    fn show_plan(self, rotation: Option<Rotation>) -> Result<u64, Failure> {
         let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
         // The operation repeats this step, and then reports any error and records it in the
         // journal.
         let report = manager.open_issuer().and_then(|mut issuer| manager.catch_up(&mut issuer));
-        let Ok(HostsReport { catch_up, .. }) = report else { return epoch(self.cluster) };
+        let Ok(HostsReport { catch_up, .. }) = report else {
+            return Ok(self.cluster.existing_keys()?.trust_bundle().epoch);
+        };
         if self.format == Format::Table {
-            let steps = match *operation {
-                KeyOperation::RotateCa(role, goal) => {
-                    manager.plan_rotation(&catch_up, Some(role), goal)?
+            let steps = match rotation {
+                Some(Rotation { new_ca, goal }) => {
+                    manager.plan_rotation(&catch_up, new_ca, goal)?
                 }
-                KeyOperation::RollBack => manager.plan_rotation(&catch_up, None, Goal::Undone)?,
-                KeyOperation::Resume(goal) => manager.plan_rotation(&catch_up, None, goal)?,
-                _ => Vec::new(),
+                None => Vec::new(),
             };
             let mut text: String =
                 catch_up.notes.iter().map(|it| format!("note: {it}\n")).collect();
@@ -215,28 +224,6 @@ impl KeysCommand<'_> {
             reply.text.push_str(&next);
         }
         Ok(reply)
-    }
-}
-
-/// Resumes an unfinished `paxos-ctl keys` operation. `listed` holds the public keys that the
-/// inventory lists in `paxos_people`.
-pub(crate) fn resume(
-    cluster: &Cluster,
-    listed: &[PlainKey],
-    operation: KeyOperation,
-    format: Format,
-) -> Result<Reply, Failure> {
-    let command = KeysCommand { cluster, left_out: &[], format };
-    match operation {
-        KeyOperation::RotateCa(role, goal) => command.rotate(role, goal),
-        KeyOperation::RotateNode(node) => command.rotate_node(&node),
-        KeyOperation::RenewAll(role) => command.renew_all(role),
-        KeyOperation::RollBack => command.roll_back(),
-        KeyOperation::Resume(goal) => command.resume(goal, false),
-        KeyOperation::Revoke { target, reason, request } => {
-            command.revoke(&target, &reason, request, false, listed)
-        }
-        KeyOperation::Renew(args) => command.renew_again(&args),
     }
 }
 

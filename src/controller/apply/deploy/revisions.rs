@@ -19,9 +19,6 @@ const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 /// stay below it for 285 years.
 const REVISION_END: u64 = 1 << 53;
 
-/// Prefix of the `--revision` argument in a run's journal.
-const FLAG: &str = "--revision=";
-
 /// Returns `given`, or by default a revision derived from the clock. Fails unless the result is
 /// above `stored` and below `REVISION_END`.
 pub fn next_revision(given: Option<u64>, stored: u64, now: SystemTime) -> Result<u64, Failure> {
@@ -46,17 +43,6 @@ pub fn next_revision(given: Option<u64>, stored: u64, now: SystemTime) -> Result
             Failure::new(Code::BadSettings, message, format!("correct the clock, or {hint}"))
         }
     })
-}
-
-/// Formats the revision as a journal argument.
-pub(crate) fn to_arg(given: Option<u64>) -> Option<String> {
-    given.map(|revision| format!("{FLAG}{revision}"))
-}
-
-/// Splits journal arguments into the revision and the remaining arguments.
-pub(crate) fn from_args(args: &[String]) -> (Option<u64>, Vec<String>) {
-    let given = args.iter().find_map(|arg| arg.strip_prefix(FLAG)?.parse().ok());
-    (given, args.iter().filter(|arg| !arg.starts_with(FLAG)).cloned().collect())
 }
 
 #[cfg(test)]

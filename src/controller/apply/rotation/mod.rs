@@ -5,8 +5,6 @@
 //!
 //! * [`schedule`] lets systemd run the renewal periodically.
 //! * [`commands`] loads the CA keys that a command needs.
-//! * `operation` encodes a command for the journal of `paxos-ctl`, so that the command can be
-//!   resumed after an interruption.
 //! * [`delivery`] sends credentials to all nodes, using `install` for each node.
 //! * `publish` writes the trust bundle (the signed list of trusted CAs and revocations) to the
 //!   replicated log.
@@ -28,7 +26,6 @@ pub mod delivery;
 pub(crate) mod holders;
 pub(crate) mod install;
 mod names;
-pub mod operation;
 mod proof;
 mod publish;
 pub mod renewal;

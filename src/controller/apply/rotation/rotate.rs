@@ -60,6 +60,20 @@ pub enum Goal {
 }
 
 impl Goal {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Goal::Learned => "learned",
+            Goal::Switched => "switched",
+            Goal::Done => "done",
+            Goal::Undone => "undone",
+        }
+    }
+
+    /// Parses a goal name. `undone` is not accepted, because only a rollback has that goal.
+    pub fn named(name: &str) -> Option<Goal> {
+        [Goal::Learned, Goal::Switched, Goal::Done].into_iter().find(|goal| goal.name() == name)
+    }
+
     fn is_reached(self, phase: Phase) -> bool {
         match self {
             Goal::Learned => matches!(phase, Phase::Learning | Phase::Switched),

@@ -1,16 +1,14 @@
-//! Finds an interrupted run (invocation) of `paxos-ctl`, and determines what remains to be done.
+//! Chooses the run to resume, and determines what remains to be done.
 //!
-//! Each run writes a journal that records the requested operation. Resuming a run repeats that
-//! operation, which inspects the hosts and skips the work that is already complete. A rolling
+//! A repeated operation inspects the hosts and skips the work that is already complete. A rolling
 //! restart is the exception. The hosts do not record whether the run has restarted them, so the
 //! progress of a restart is read from the journal.
 
-use super::operation::{DeployOptions, Operation, REPEAT_HINT};
+use super::operation::{DeployOptions, KEYS, Operation, RENEW, REPEAT_HINT, is_resumable};
 use super::superseded::{Leftovers, unfinished_runs};
 use crate::apply::deploy::restore::is_begun;
 use crate::apply::deploy::upgrade::previous;
 use crate::apply::nodes::restart_step;
-use crate::apply::rotation::operation::{KeyOperation, PREFIX, RENEW, epoch};
 use crate::apply::rotation::repair::REPAIR;
 use crate::facts::cluster::Cluster;
 use crate::facts::journal;
@@ -21,31 +19,20 @@ use paxos_ssh_interface::command::show::escape::one_line;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::path::{Path, PathBuf};
 
-/// What is left of an unfinished run.
-pub enum Remaining {
-    /// An operation on nodes.
-    ///
-    /// For a restart, the operation lists only the nodes that have not been restarted yet, so the
-    /// list may be empty.
-    ///
-    /// For a deployment, the caller must wait until the cluster serves requests, even if no other
-    /// work is left. A deployment ends with that wait, and may have been interrupted during it.
-    Nodes(Operation),
-    Keys(KeyOperation),
-}
-
-/// Returns the remaining work of `run`. Fails if the run cannot be resumed.
-pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failure> {
+/// Returns the operation that completes `run`. Fails if the run cannot be resumed.
+///
+/// A restart lists only the nodes that have not been restarted yet, so its list may be empty.
+pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Operation, Failure> {
     if run.verb == REPAIR {
         // A repair must show its plan again, and `keys resume` would continue a paused rotation.
         let message = format!("{} cannot be resumed", describe(run));
         let hint = how_to_go_on(&run.verb, &run.id, &cluster.file);
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
-    if run.verb.starts_with(PREFIX) {
-        return KeyOperation::completing(run, epoch(cluster)?).map(Remaining::Keys);
-    }
-    Ok(Remaining::Nodes(match Operation::of(run)? {
+    Ok(match Operation::of(run)? {
+        operation if run.verb.starts_with(KEYS) => {
+            operation.continuation(run, cluster.existing_keys()?.trust_bundle().epoch)
+        }
         // The file that the operator named may be gone, so prefer the stored copy.
         Operation::Upgrade { program, binary } => {
             let binary = stored_target(cluster, &program).unwrap_or(binary);
@@ -67,13 +54,7 @@ pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Remaining, Failure> {
             Operation::Deploy(DeployOptions::resumed(&[]))
         }
         operation => operation,
-    }))
-}
-
-/// Returns whether the command `verb` can be resumed. Commands that cannot be resumed write a
-/// journal too, but only for auditing.
-fn is_resumable(verb: &str) -> bool {
-    Operation::VERBS.contains(&verb) || verb.starts_with(PREFIX)
+    })
 }
 
 /// Returns a hint on how to continue an interrupted run of the command `verb`.
@@ -173,7 +154,7 @@ pub fn unfinished_work(cluster: &Cluster) -> Unfinished {
         // no rotation is in progress. Such a run only has keys left to deliver to some hosts, and
         // the deployment delivers them.
         unfinished.has_key_operation |=
-            run.verb.starts_with(PREFIX) && !(run.has_failed() && left.rotations.is_empty());
+            run.verb.starts_with(KEYS) && !(run.has_failed() && left.rotations.is_empty());
     }
     unfinished
 }

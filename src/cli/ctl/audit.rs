@@ -2,9 +2,10 @@
 //! `paxos-ctl audit`, which shows the journals.
 
 use super::interrupt::RunGuard;
-use super::progress::{ProgressReporter, StepEnd};
+use super::progress::{RunProgress, StepEnd};
 use super::reply::Reply;
 use crate::{exit, output};
+use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::apply::runs::resume::how_to_go_on;
 use paxos_ssh_controller::facts::cluster::{Cluster, StepCallback};
 use paxos_ssh_controller::facts::journal;
@@ -13,8 +14,19 @@ use paxos_ssh_controller::facts::placement::homes::restore_keys_owner;
 use paxos_ssh_controller::facts::state::STATE;
 use paxos_ssh_interface::command::show::escape::one_line;
 use paxos_ssh_interface::command::show::report::table;
+use paxos_ssh_interface::command::words::request::Format;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::json;
+
+/// Runs `work` so that `paxos-ctl resume` can continue it as `operation`.
+pub(crate) fn resumable<T>(
+    cluster: &Cluster,
+    operation: &Operation,
+    format: Format,
+    work: impl FnOnce(StepCallback<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    journaled(cluster, operation.verb(), &operation.args(), format, work)
+}
 
 /// Runs `work`, reports its steps, and records them in a journal. After a signal such as Ctrl-C,
 /// `work` stops before its next step.
@@ -22,7 +34,7 @@ pub(crate) fn journaled<T>(
     cluster: &Cluster,
     verb: &str,
     args: &[String],
-    reporter: &mut ProgressReporter,
+    format: Format,
     work: impl FnOnce(StepCallback<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let unable = |error: std::io::Error| {
@@ -37,7 +49,7 @@ pub(crate) fn journaled<T>(
     let run = journal.id.clone();
     let resume_hint = how_to_go_on(verb, &run, &cluster.file);
     let on_step = |step: &str| lost = journal.step(step).err().or(lost.take());
-    let result = with_progress(cluster, reporter, Some(&run), resume_hint, on_step, work);
+    let result = run_steps(cluster, format, Some(&run), resume_hint, on_step, work);
     if let Some(error) = journal.end(result.as_ref().err()).err().or(lost) {
         output::stderr(
             format!("paxos-ctl: the journal of this run is incomplete: {error}\n").as_bytes(),
@@ -78,18 +90,28 @@ pub(crate) fn try_journaled<T>(
     result
 }
 
-/// Runs `work` and reports its progress, calling `on_step` before each step. A signal stops the
-/// work between two steps, and the error then includes `resume_hint`.
+/// Like [`journaled`], but writes no journal.
 pub(crate) fn with_progress<T>(
     cluster: &Cluster,
-    reporter: &mut ProgressReporter,
+    format: Format,
+    resume_hint: String,
+    work: impl FnOnce(StepCallback<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    run_steps(cluster, format, None, resume_hint, |_step| {}, work)
+}
+
+/// Runs `work` and reports its progress, calling `on_step` before each step. A signal stops the
+/// work between two steps, and the error then includes `resume_hint`.
+fn run_steps<T>(
+    cluster: &Cluster,
+    format: Format,
     run: Option<&str>,
     resume_hint: String,
     mut on_step: impl FnMut(&str),
     work: impl FnOnce(StepCallback<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let mut guard = RunGuard::begin(resume_hint);
-    let mut progress = reporter.begin(run, cluster.node_names());
+    let mut progress = RunProgress::begin(format, run, cluster.node_names());
     let result = work(&mut |step| {
         guard.may_begin(step)?;
         on_step(step);

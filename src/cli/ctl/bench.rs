@@ -5,7 +5,6 @@ use super::audit::with_progress;
 use super::deploy::{Invocation, confirm};
 use super::interrupt;
 use super::positional::NodeArgs;
-use super::progress::reporter;
 use super::reply::Reply;
 use crate::{exit, output};
 use clap::Args;
@@ -120,14 +119,13 @@ pub(super) fn bench(
     given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
     let options = args.options()?;
-    let mut reporter = reporter(given.format);
     let again = ctl_hint!(
         "run the same command again; if keys are left under {PREFIX}, delete them with \"{}\"",
         "bench --clean"
     );
     if args.clean {
         let clean = |on_step: StepCallback<'_>| clean_up(cluster, names, on_step);
-        let deleted = with_progress(cluster, &mut reporter, None, again, |_step| {}, clean)?;
+        let deleted = with_progress(cluster, given.format, again, clean)?;
         let text = format!("deleted {deleted} keys under {PREFIX}\n");
         return Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "deleted": deleted}) });
     }
@@ -137,7 +135,7 @@ pub(super) fn bench(
     let bench = |on_step: StepCallback<'_>| {
         bench::run(cluster, names, &options, interrupt::stop_requested, on_step)
     };
-    let report = with_progress(cluster, &mut reporter, None, again, |_step| {}, bench)?;
+    let report = with_progress(cluster, given.format, again, bench)?;
     // `report.left` is set if the benchmark's keys could not be deleted.
     let exit = match (report.interrupted, &report.left) {
         (true, _) => Code::Interrupted.exit(),

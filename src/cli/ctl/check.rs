@@ -1,6 +1,6 @@
 //! `paxos-ctl check`: runs the preflight checks on every host and prints the results as a table.
 
-use super::progress::{StepEnd, reporter};
+use super::progress::{RunProgress, StepEnd};
 use super::reply::Reply;
 use crate::exit;
 use paxos_ssh_controller::facts::cluster::Cluster;
@@ -14,7 +14,7 @@ pub(crate) fn check(cluster: &Cluster, format: Format) -> Result<Reply, Failure>
     // Unlike the commands that change the cluster, `check` prints no JSON progress events, and a
     // signal stops it immediately.
     let mut progress = match format {
-        Format::Table => Some(reporter(format).begin(None, cluster.node_names())),
+        Format::Table => Some(RunProgress::begin(format, None, cluster.node_names())),
         Format::Json => None,
     };
     let checked = preflight::check(cluster, &mut |step| {

@@ -1,9 +1,8 @@
 //! `paxos-ctl deploy`, `upgrade` and `rollback`. Each shows the plan, asks for confirmation,
 //! carries the plan out, and suggests what to type next.
 
-use super::audit::{journaled, with_progress};
+use super::audit::{journaled, resumable, with_progress};
 use super::plan::{REPAIR, make_plan, plan_json, plan_summary, plan_text};
-use super::progress::reporter;
 use super::reply::Reply;
 use crate::{exit, output};
 use paxos_ssh_controller::apply::deploy::apply;
@@ -67,7 +66,7 @@ pub(super) fn plan_with_repair(
     show_and_confirm(cluster, &repair, given, "")?;
     let work =
         |progress: StepCallback<'_>| apply(cluster, "repair", &repair, &facts, None, progress);
-    match journaled(cluster, "repair", &[], &mut reporter(given.format), work) {
+    match journaled(cluster, "repair", &[], given.format, work) {
         Err(failure) if matches!(failure.code, Code::Interrupted | Code::Busy) => Err(failure),
         // Ignore any other failure of the repair, and plan again. The new plan retries the repair,
         // and skips the affected node if necessary.
@@ -149,20 +148,13 @@ pub(super) fn raise(
         output::stderr(warning.as_bytes());
         confirm()?;
     }
-    let mut progress = reporter(given.format);
     // An interrupted command is resumed from its journal, so record the exact target version there.
     // If the journal said "the next version", resuming could raise the version twice.
     let operation = Operation::Raise(Some(version));
-    journaled(
-        cluster,
-        operation.verb(),
-        &operation.args(),
-        &mut progress,
-        |progress: StepCallback<'_>| {
-            progress(&format!("raise the cluster version to {version}"))?;
-            raise_version(cluster, version)
-        },
-    )?;
+    resumable(cluster, &operation, given.format, |on_step| {
+        on_step(&format!("raise the cluster version to {version}"))?;
+        raise_version(cluster, version)
+    })?;
     let text = format!("the cluster is at version {version}; rollback is no longer possible\n");
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "cluster_version": version}) })
 }
@@ -199,7 +191,6 @@ pub(super) fn execute_plan(
     plan: &Plan,
     facts: &Facts,
 ) -> Result<Reply, Failure> {
-    let mut progress = reporter(given.format);
     let verb = operation.verb();
     let apply =
         |progress: StepCallback<'_>| apply(cluster, verb, plan, facts, given.revision, progress);
@@ -207,9 +198,9 @@ pub(super) fn execute_plan(
     // no journal entry, with one exception: after an interrupted deployment, the new entry marks
     // that deployment as finished.
     let ssh_config = if plan.is_empty() && !plan.unfinished.has_deployment {
-        with_progress(cluster, &mut progress, None, "deploy again".to_owned(), |_step| {}, apply)?
+        with_progress(cluster, given.format, "deploy again".to_owned(), apply)?
     } else {
-        journaled(cluster, verb, &operation.args(), &mut progress, apply)?
+        resumable(cluster, operation, given.format, apply)?
     };
 
     let name = &cluster.topology.cluster;

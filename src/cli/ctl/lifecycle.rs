@@ -1,8 +1,7 @@
 //! Commands for a deployed cluster: status, verify, stop, kill, restart, destroy.
 
-use super::audit::{journaled, try_journaled, with_progress};
+use super::audit::{journaled, resumable, try_journaled, with_progress};
 use super::deploy::{Invocation, confirm};
-use super::progress::reporter;
 use super::reply::Reply;
 use super::start::{start, started_reply};
 use crate::{exit, output};
@@ -150,10 +149,7 @@ pub(crate) fn restart(
     format: Format,
 ) -> Result<Reply, Failure> {
     let restart = |on_step: StepCallback<'_>| nodes::rolling_restart(cluster, names, on_step);
-    let operation = Operation::Restart(names.to_vec());
-    let verb = operation.verb();
-    let args = operation.args();
-    let done = journaled(cluster, verb, &args, &mut reporter(format), restart)?;
+    let done = resumable(cluster, &Operation::Restart(names.to_vec()), format, restart)?;
     let text = format!("restarted {}\n", done.join(", "));
     Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": done}) })
 }
@@ -205,7 +201,7 @@ pub(super) fn start_with_sidecars(
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
     let work =
         |on_step: StepCallback<'_>| sidecar_control::start(cluster, &sidecars, restarts, on_step);
-    done.extend(journaled(cluster, verb, &args, &mut reporter(format), work)?);
+    done.extend(journaled(cluster, verb, &args, format, work)?);
     Ok(started_reply(field, &done))
 }
 
@@ -226,7 +222,7 @@ pub(super) fn destroy(
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
     let destroy =
         |on_step: StepCallback<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
-    let left = with_progress(cluster, &mut reporter(format), None, again, |_step| {}, destroy)?;
+    let left = with_progress(cluster, format, again, destroy)?;
     let mut text = if was_known {
         format!("cluster {name} is gone\n")
     } else {

@@ -12,11 +12,10 @@
 
 use crate::output;
 use crate::progress_view::{self, LiveDisplay};
-use paxos_ssh_controller::facts::journal::format_seconds;
-use paxos_ssh_controller::host::wait::was_cut_short;
+use paxos_ssh_controller::facts::journal::{format_seconds, is_last_step_done};
 use paxos_ssh_controller::host::watch::Watch;
 use paxos_ssh_interface::command::words::request::Format;
-use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::error::Failure;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,11 +36,6 @@ fn run() -> MutexGuard<'static, Option<ShownRun>> {
     RUN.lock().expect("no holder of this lock panics")
 }
 
-/// Reports the progress of runs.
-pub(crate) struct ProgressReporter {
-    format: Format,
-}
-
 /// How the current step ended.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StepEnd {
@@ -53,27 +47,19 @@ pub(crate) enum StepEnd {
 
 impl StepEnd {
     /// Derives the outcome of the last step from the run's result.
-    ///
-    /// A run that is interrupted by a signal normally finishes its current step first, so that step
-    /// counts as done. The exception is a step that is waiting for nodes. The signal aborts the
-    /// wait, and the step counts as failed.
     pub(crate) fn of<T>(result: &Result<T, Failure>) -> StepEnd {
-        match result {
-            Err(failure) if failure.code != Code::Interrupted || was_cut_short() => StepEnd::Failed,
-            _ => StepEnd::Done,
-        }
+        if is_last_step_done(result.as_ref().err()) { StepEnd::Done } else { StepEnd::Failed }
     }
 }
 
-impl ProgressReporter {
-    pub(crate) fn new(format: Format) -> ProgressReporter {
-        ProgressReporter { format }
-    }
+/// A handle for reporting the steps of a run. Dropping it stops the reporting.
+pub(crate) struct RunProgress;
 
+impl RunProgress {
     /// Starts reporting a run. `id` is the run's journal ID, and `nodes` lists the cluster's node
     /// names.
-    pub(crate) fn begin(&mut self, id: Option<&str>, nodes: Vec<String>) -> RunProgress {
-        let mode = match self.format {
+    pub(crate) fn begin(format: Format, id: Option<&str>, nodes: Vec<String>) -> RunProgress {
+        let mode = match format {
             Format::Json => {
                 EVENTS.store(true, Ordering::Relaxed);
                 OutputMode::Events
@@ -87,12 +73,7 @@ impl ProgressReporter {
         *run() = Some(ShownRun { id, nodes, mode, step: None, reported: BTreeMap::new() });
         RunProgress
     }
-}
 
-/// A handle for reporting the steps of a run. Dropping it stops the reporting.
-pub(crate) struct RunProgress;
-
-impl RunProgress {
     /// Marks the previous step as done and starts a new step.
     pub(crate) fn step(&mut self, what: &str) {
         if let Some(run) = run().as_mut() {
@@ -245,10 +226,6 @@ impl Watch for HostProgress {
             run.sent(node, sent, total);
         }
     }
-}
-
-pub(crate) fn reporter(format: Format) -> ProgressReporter {
-    ProgressReporter::new(format)
 }
 
 #[cfg(test)]

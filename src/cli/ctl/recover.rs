@@ -1,10 +1,9 @@
 //! `paxos-ctl recover`: lists the surviving nodes of a cluster that has permanently lost its
 //! quorum, and restarts the cluster with only those nodes.
 
-use super::audit::journaled;
+use super::audit::resumable;
 use super::plan::CHANGES_PENDING;
 use super::positional::InventoryArg;
-use super::progress::reporter;
 use super::reply::Reply;
 use crate::exit;
 use clap::Args;
@@ -82,10 +81,8 @@ pub(super) fn execute(
     format: Format,
 ) -> Result<Reply, Failure> {
     let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
-    let verb = operation.verb();
-    let args = operation.args();
     let work = |on_step: StepCallback<'_>| recover::recover(cluster, from, lost, revision, on_step);
-    let recovered = journaled(cluster, verb, &args, &mut reporter(format), work)?;
+    let recovered = resumable(cluster, &operation, format, work)?;
     Ok(report(cluster, lost, &recovered))
 }
 

@@ -2,7 +2,6 @@
 //! Unlike `deploy`, it does not apply changes that were made to the inventory.
 
 use super::audit::journaled;
-use super::progress::reporter;
 use super::reply::Reply;
 use crate::exit;
 use paxos_ssh_controller::apply::deploy::apply;
@@ -44,7 +43,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     if !started.is_empty() || !plan.blockers.is_empty() {
         let work =
             |on_step: StepCallback<'_>| apply(cluster, "start", &plan, &facts, None, on_step);
-        journaled(cluster, "start", names, &mut reporter(format), work)?;
+        journaled(cluster, "start", names, format, work)?;
     }
     Ok(started_reply("started", &started))
 }

@@ -1,10 +1,9 @@
 //! `paxos-ctl keys issue`: signs a certificate for a person or an application.
 
 use super::{delivered_reply, given_key, time};
-use crate::ctl::audit::journaled;
+use crate::ctl::audit::resumable;
 use crate::ctl::deploy::{Invocation, confirm};
 use crate::ctl::positional::InventoryArg;
-use crate::ctl::progress::reporter;
 use crate::ctl::reply::Reply;
 use crate::exit;
 use crate::output::{self, warn};
@@ -230,7 +229,7 @@ fn deliver_revocation(
         request: Some(request.to_owned()),
     };
     let cause = RevocationCause { reason: REASON, request: Some(request) };
-    journaled(cluster, operation.verb(), &operation.args(), &mut reporter(format), |on_step| {
+    resumable(cluster, &operation, format, |on_step| {
         KeyManager::of(cluster).deliver_narrowing(issuer, name, cause, on_step)
     })
 }

@@ -16,10 +16,9 @@ pub(crate) mod revoke;
 pub(crate) mod rotate;
 
 use super::exit;
-use crate::ctl::audit::journaled;
+use crate::ctl::audit::resumable;
 use crate::ctl::deploy::Invocation;
 use crate::ctl::positional::{InventoryArg, NodeArgs};
-use crate::ctl::progress::reporter;
 use crate::ctl::reply::Reply;
 use clap::Subcommand;
 use issue::{Issue, issue};
@@ -269,13 +268,9 @@ impl KeysCommand<'_> {
         operation: &Operation,
         work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        journaled(
-            self.cluster,
-            operation.verb(),
-            &operation.args(),
-            &mut reporter(self.format),
-            |on_step| work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, on_step),
-        )
+        resumable(self.cluster, operation, self.format, |on_step| {
+            work(KeyManager::of(self.cluster).leaving_out(self.left_out)?, on_step)
+        })
     }
 }
 

@@ -4,7 +4,6 @@ use super::{KeysCommand, delivered_reply};
 use crate::ctl::audit::journaled;
 use crate::ctl::deploy::confirm;
 use crate::ctl::plan::steps_text;
-use crate::ctl::progress::reporter;
 use crate::ctl::reply::Reply;
 use crate::output;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
@@ -42,11 +41,10 @@ impl KeysCommand<'_> {
                 return Err(Failure::new(Code::Busy, message, hint));
             }
         }
-        let delivered =
-            journaled(self.cluster, REPAIR, &[], &mut reporter(self.format), |on_step| {
-                let delivered = manager.repair(issuer, &repair, on_step)?;
-                manager.deliver_to_sidecars(on_step).map(|()| delivered)
-            })?;
+        let delivered = journaled(self.cluster, REPAIR, &[], self.format, |on_step| {
+            let delivered = manager.repair(issuer, &repair, on_step)?;
+            manager.deliver_to_sidecars(on_step).map(|()| delivered)
+        })?;
         let epoch = self.cluster.existing_keys()?.trust_bundle().epoch;
         let json = json!({"epoch": epoch, "steps": changes, "holders": repair.holders.names()});
         let text = format!("trust is restored; trust bundle {epoch}\n");

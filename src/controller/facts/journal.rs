@@ -3,10 +3,6 @@
 //!
 //! A step is recorded durably before it starts. If the controller is killed, the journal therefore
 //! shows which step it was executing.
-//!
-//! `paxos-ctl resume` normally derives the remaining steps from the state of the hosts, and does
-//! not need the recorded steps. The exception is a rolling restart. A restarted node looks like any
-//! other running node, so only the journal shows which nodes have been restarted.
 
 use crate::host::unless_missing;
 use crate::host::wait::was_cut_short;
@@ -116,13 +112,9 @@ impl Journal {
     }
 
     /// Records the end of the run, and its failure if there was one.
-    ///
-    /// The current step is recorded as completed if the run succeeded. The same applies if a signal
-    /// such as Ctrl-C stopped the run, because a signal normally lets the step finish. The
-    /// exception is a step that the signal aborted during a wait.
     pub fn end(mut self, failure: Option<&Failure>) -> io::Result<()> {
         let interrupted = failure.is_some_and(|failure| failure.code == Code::Interrupted);
-        if failure.is_none() || (interrupted && !was_cut_short()) {
+        if is_last_step_done(failure) {
             self.done()?;
         }
         let error = failure.map(|failure| without_private_keys(&failure.message).into_owned());
@@ -144,6 +136,12 @@ impl Journal {
         self.file.write_all(&text)?;
         self.file.sync_data()
     }
+}
+
+/// Returns whether a run that has ended with `failure` completed its last step. A signal such as
+/// Ctrl-C lets the step finish, unless it aborts a wait.
+pub fn is_last_step_done(failure: Option<&Failure>) -> bool {
+    failure.is_none_or(|failure| failure.code == Code::Interrupted && !was_cut_short())
 }
 
 /// A summary of one run.

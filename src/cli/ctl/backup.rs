@@ -338,7 +338,7 @@ fn plan_restore(
 ) -> Result<(Plan, Facts), Failure> {
     let make = || {
         let facts = gather(cluster, given.desired, Default::default(), None)?;
-        let mut plan = plan(given.desired, &facts);
+        let mut plan = plan(given.desired, &facts, None);
         note_other_clusters(cluster, &facts, &mut plan);
         Ok((plan, facts))
     };

@@ -119,7 +119,7 @@ pub(super) fn make_plan(
     let only = limit.map(matching).transpose()?;
     let facts = gather(cluster, desired, options.members.clone(), only.as_ref())?;
     check_options(&cluster.topology, &facts)?;
-    let mut plan = plan(desired, &facts).limited(only.as_ref());
+    let mut plan = plan(desired, &facts, only.as_ref());
     // Simulate the steps, and block the plan if one of them would be refused.
     rehearse(&cluster.topology, &facts, cluster.force, &mut plan);
     note_program(cluster, &facts, &mut plan);

@@ -42,7 +42,7 @@ pub(super) fn scale_to(
         if let Some(state) = &mut facts.state {
             set_voters(state, &cluster.topology, voters);
         }
-        Ok((plan(given.desired, &facts), facts))
+        Ok((plan(given.desired, &facts, None), facts))
     })?;
     super::plan::note_program(cluster, &facts, &mut plan);
     super::plan::note_unfinished(cluster, &mut plan);

@@ -51,6 +51,9 @@ pub struct NodeFacts {
     /// Whether the settings have changed, and the node can reload all the changes without a
     /// restart.
     pub settings_reload: bool,
+    /// Whether the host is known to have the file with the inventory's addresses. This is checked
+    /// only for outbound-only nodes.
+    pub has_addresses: bool,
     /// How the node's installed keys and certificates compare with the desired files.
     pub keys: FileState,
     /// Whether the node needs new certificates.

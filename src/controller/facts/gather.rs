@@ -13,7 +13,7 @@ use super::placement::homes::{drop_replaced, elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
 use super::programs::Choice;
-use super::settings_file::{can_reload_to, settings};
+use super::settings_file::{addresses_text, can_reload_to, settings};
 use super::sidecar_files::inspect;
 use super::sidecars::warn_about_unknown;
 use super::state::ClusterState;
@@ -23,7 +23,7 @@ use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
 use crate::host::found::FileState;
 use crate::host::wait::in_parallel;
-use crate::host::{HostState, Layout, NodePaths, Wanted, names};
+use crate::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
 use crate::keys::newer::text_in;
 use crate::keys::{ClusterKeys, KeyFile, SshTarget};
 use paxos_ssh_core::paxos::ballot::NodeId;
@@ -33,6 +33,7 @@ use paxos_ssh_interface::transport::pki::identity;
 use paxos_ssh_interface::wire::build::Build;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_server::config::{Environment, Loaded, overlaps};
+use paxos_ssh_server::network::peers::routes::ADDRESSES;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -73,6 +74,10 @@ pub fn gather(
         let found = facts.nodes.entry(node.name.clone()).or_default();
         (found.accounts, found.unresolved) = results;
     }
+    for node in nodes.iter().filter(|node| node.dials_out()) {
+        let found = facts.nodes.entry(node.name.clone()).or_default();
+        found.has_addresses = found.unreachable.is_none() && has_addresses(cluster, node);
+    }
     if nodes.iter().any(|node| node.tuning.contains_key("limits")) {
         // Collect the names in issued certificates, so that the plan can warn about an unknown user
         // in the setting `limits`. Ignore read errors, because at worst they cause a false warning.
@@ -93,6 +98,14 @@ pub fn gather(
     let notes = omitted::spare(cluster, &removals, &mut facts);
     facts.unknown_sidecars.extend(notes);
     Ok(facts)
+}
+
+/// Returns whether the node's host has a readable file with the inventory's addresses.
+fn has_addresses(cluster: &Cluster, node: &NodeSpec) -> bool {
+    let wanted = Wanted { executable: None, files: &[in_keys(ADDRESSES)] };
+    cluster.host.find(&NodePaths::of(node), &wanted).is_ok_and(|found| {
+        compare(found.files.first(), &addresses_text(&cluster.topology)) == FileState::Same
+    })
 }
 
 /// Returns the DNS error if the node has a new address that the controller must connect to

@@ -106,6 +106,15 @@ pub(crate) fn can_reload_to(found: &HostState, wanted: &str) -> bool {
     there.is_some() && there == fixed(wanted.as_bytes())
 }
 
+/// Returns the file that tells a node the addresses in the inventory. It has a line `ID HOST:PORT`
+/// for each node, and a line `name ID NAME` for each node that has a role.
+pub(crate) fn addresses_text(topology: &Topology) -> String {
+    let lines = topology.nodes.iter().map(|node| format!("{} {}\n", node.id.0, node.address()));
+    let with_role = topology.nodes.iter().filter(|node| !node.roles().is_empty());
+    let names = with_role.map(|node| format!("name {} {}\n", node.id.0, node.name));
+    lines.chain(names).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

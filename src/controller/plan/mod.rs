@@ -5,7 +5,7 @@
 //! * `planner` builds the plan. `step` defines its actions, and `blocker` defines the problems that
 //!   prevent a deployment.
 //! * `access` plans permissions, `member_plan` plans membership changes, and `sidecars` plans
-//!   sidecars.
+//!   sidecars. `addresses` lets nodes find members that are new or have moved.
 //! * `scale` chooses the voters, and `first_raise` chooses a new cluster's version.
 //! * `data_loss` refuses directories and settings with which the cluster would lose data.
 //! * `rehearsal` finds steps that the running cluster would refuse.
@@ -13,6 +13,7 @@
 //! * `limits` warns about quotas and rate limits that will probably never apply to any key or user.
 
 pub mod access;
+mod addresses;
 pub(crate) mod blocker;
 mod data_loss;
 pub(crate) mod first_raise;

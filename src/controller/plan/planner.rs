@@ -2,6 +2,7 @@
 //! deployment), then orders the steps for the remaining nodes.
 
 use super::access::{self, Access};
+use super::addresses::add_address_steps;
 use super::blocker::{Blocker, blocker, merge_lost_log_blockers};
 use super::first_raise::first_raise;
 use super::limits;
@@ -17,10 +18,10 @@ use crate::facts::state::GenesisDelivery;
 use crate::host::found::FileState;
 use paxos_ssh_interface::wire::build::SNAPSHOTS_VERSION;
 use paxos_ssh_interface::wire::error::{Code, Failure};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Plans a whole deployment, including permissions and sidecars.
-pub fn plan(desired: &Desired, facts: &Facts) -> Plan {
+/// Plans a whole deployment, including permissions and sidecars. `only` limits it to some hosts.
+pub fn plan(desired: &Desired, facts: &Facts, only: Option<&BTreeSet<String>>) -> Plan {
     let mut faults = Vec::new();
     let mut access = BTreeMap::new();
     let lists = access::of_cluster(desired, facts, &mut faults);
@@ -38,6 +39,10 @@ pub fn plan(desired: &Desired, facts: &Facts) -> Plan {
         add_sidecars(&desired.sidecars, facts, &mut plan);
     }
     plan.settings = changed_settings(&plan.steps, facts);
+    let mut plan = plan.limited(only);
+    if plan.fatal_blocker().is_none() {
+        add_address_steps(&desired.topology, facts, &mut plan);
+    }
     plan
 }
 
@@ -55,7 +60,7 @@ fn add_catch_up(facts: &Facts, plan: &mut Plan) {
     }
 }
 
-/// Like `plan`, but leaves permissions and sidecars unchanged.
+/// Like `plan`, but leaves permissions, sidecars and the files of addresses unchanged.
 pub fn plan_nodes(topology: &Topology, facts: &Facts) -> Plan {
     with_access(topology, facts, &BTreeMap::new())
 }

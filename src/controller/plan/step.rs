@@ -117,6 +117,10 @@ pub enum Action {
     SetAccess(Box<Access>),
     /// Installs a node's genesis file, which holds the cluster's ID and initial members.
     GiveGenesis,
+    /// Writes the file with the addresses of all nodes in the inventory.
+    SendAddresses,
+    /// Restarts nodes at their new addresses, if the cluster cannot wait for their `Move` steps.
+    RestartToMove,
     /// Starts a node that is not running.
     Start,
     /// Makes a running node reload its keys.
@@ -183,9 +187,9 @@ pub enum SidecarAction {
 impl Action {
     /// Returns whether the action starts nodes or needs them to be connected.
     pub(crate) fn needs_links(&self) -> bool {
-        let uses_nodes =
-            matches!(self, Action::Start | Action::ReloadSettings | Action::Wait | Action::Restart);
-        uses_nodes || matches!(self, Action::Raise(_)) || self.changes_members()
+        use Action::{Raise, ReloadSettings, Restart, RestartToMove, Start, Wait};
+        matches!(self, RestartToMove | Start | ReloadSettings | Wait | Restart | Raise(_))
+            || self.changes_members()
     }
 
     /// Returns whether the action is part of a membership change.
@@ -298,6 +302,8 @@ impl fmt::Display for Step {
             }
             Action::SetAccess(_) => write!(f, "{nodes}: set who may do what"),
             Action::GiveGenesis => write!(f, "{nodes}: install the cluster's identity"),
+            Action::SendAddresses => write!(f, "send the addresses of all nodes to {nodes}"),
+            Action::RestartToMove => write!(f, "if the next steps need it, restart {nodes} now"),
             Action::Start => write!(f, "{nodes}: start"),
             Action::Reload => write!(f, "{nodes}: load the installed keys"),
             Action::ReloadSettings => write!(f, "{nodes}: reload settings"),

@@ -73,6 +73,9 @@ fn a_deployment_reports_a_node_that_did_not_get_the_addresses() {
     let output = failed.output();
     assert!(failed.code() != 0 && output.contains("may not find new members"), "{output}");
     fs::remove_dir(&file).unwrap();
+    let plan = cluster.ctl(&["plan"]).expect(exit::CHANGES_PENDING).output();
+    assert!(plan.contains("send the addresses of all nodes to node1"), "{plan}");
     cluster.deploy().expect(0);
     assert!(fs::read_to_string(file).unwrap().contains("name 1 node1"));
+    cluster.ctl(&["plan"]).expect(0);
 }

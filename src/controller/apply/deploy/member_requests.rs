@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// The learner role alone, which is enough for a node to receive the log.
-pub(super) const LEARNER: RoleSet = RoleSet { learner: true, acceptor: false, proposer: false };
+const LEARNER: RoleSet = RoleSet { learner: true, acceptor: false, proposer: false };
 
 /// Timeout for a membership change, including any elections and leadership transfers.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -211,6 +211,29 @@ impl NodeManager<'_> {
         }
     }
 
+    /// Adds `node` to the members.
+    pub(super) fn add(&self, node: &NodeSpec) -> Result<(), Failure> {
+        let name = node.name.clone();
+        self.change(MemberChange::Add {
+            name: name.clone(),
+            id: node.id,
+            address: node.address(),
+        })?;
+        if node.role_set() != RoleSet::default() {
+            // A new member has no roles. Make it a learner before it starts, so that it receives
+            // the log and opens a store.
+            self.change(MemberChange::Promote { name, to: LEARNER })?;
+        }
+        Ok(())
+    }
+
+    /// Lets an acceptor with a new log vote again, once it has caught up.
+    pub(super) fn replace(&self, node: &NodeSpec) -> Result<(), Failure> {
+        self.wait_responsive(&[node])?;
+        self.wait_for_log(node)?;
+        self.change(MemberChange::Replace { name: node.name.clone() }).map(|_restart| ())
+    }
+
     /// Removes `node` from the cluster. Succeeds if it is not a member.
     pub(crate) fn remove(&self, node: &str) -> Result<(), Failure> {
         self.let_stores_catch_up(node)?;
@@ -298,7 +321,7 @@ impl NodeManager<'_> {
 
     /// Waits until a member has applied every slot chosen before this call. Returns at once for a
     /// member without roles, which receives no log.
-    pub(super) fn wait_for_log(&self, node: &NodeSpec) -> Result<(), Failure> {
+    fn wait_for_log(&self, node: &NodeSpec) -> Result<(), Failure> {
         let chosen = newest(&self.query_all()).map_or(0, |status| status.chosen_slot);
         if self.roles_of(&node.name)? == RoleSet::default() {
             return Ok(());

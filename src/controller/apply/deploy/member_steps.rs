@@ -4,7 +4,6 @@
 //! ends the deployment, and a later run continues from there. If a new node has failed to join, the
 //! deployment does not remove any existing member.
 
-use super::member_requests::LEARNER;
 use super::{Deployer, start};
 use crate::apply::nodes::guard::Disruption;
 use crate::apply::nodes::stop::stop_node;
@@ -22,9 +21,7 @@ use crate::keys::files::write_text;
 use crate::keys::issued::Target;
 use crate::keys::nodes::NODE_KEY;
 use crate::plan::scale::set_voters;
-use crate::plan::step::{Action, Step};
 use paxos_ssh_core::paxos::ballot::VoterGeneration;
-use paxos_ssh_core::paxos::members::change::{MemberChange, RoleSet};
 use paxos_ssh_interface::command::show::report::MemberReport;
 use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::fs;
@@ -36,65 +33,17 @@ use std::time::SystemTime;
 const LOST_KEY: &str = "lost_key.pub";
 
 impl Deployer<'_> {
-    /// Executes a step that changes the membership.
-    pub(super) fn change_members(&mut self, step: &Step) -> Result<(), Failure> {
-        if let (Action::RemoveMember, Some((node, failure))) =
-            (&step.action, self.failed.first_key_value())
-        {
-            let message = format!(
-                "{} stays a member, because a step failed on {node}: {}",
-                step.nodes.join(", "),
-                failure.message
-            );
-            return Err(Failure::new(failure.code, message, failure.hint.clone()));
+    pub(super) fn remove_member(&mut self, name: &str) -> Result<(), Failure> {
+        if let Some((node, Failure { code, message, hint, .. })) = self.failed.first_key_value() {
+            let message =
+                format!("{name} stays a member, because a step failed on {node}: {message}");
+            return Err(Failure::new(*code, message, hint.clone()));
         }
-        if let Action::SetQuorums(phase1, phase2) = step.action {
-            self.manager()?.change(MemberChange::Quorums { phase1, phase2 })?;
-        }
-        for name in &step.nodes {
-            match &step.action {
-                Action::RemoveMember => self.remove_member(name)?,
-                Action::Retire { purge } => self.retire(name, *purge)?,
-                action => self.change_member(action, self.cluster.known_node(name)?)?,
-            }
-        }
-        self.remember_members()
-    }
-
-    fn remove_member(&mut self, name: &str) -> Result<(), Failure> {
         // Afterwards, the nodes no longer tell which key belongs to this name.
         if let Some(key) = self.facts.unrevoked.get(name) {
             self.issuer.record_node_key(name, key)?;
         }
         self.manager()?.remove(name)
-    }
-
-    fn change_member(&mut self, action: &Action, node: &NodeSpec) -> Result<(), Failure> {
-        let name = node.name.clone();
-        match action {
-            Action::AddMember => {
-                let id = node.id;
-                let address = node.address();
-                let manager = self.manager()?;
-                manager.change(MemberChange::Add { name: name.clone(), id, address })?;
-                if node.role_set() != RoleSet::default() {
-                    // A new member has no roles. Make it a learner before it starts, so that it
-                    // receives the log and opens a store.
-                    manager.change(MemberChange::Promote { name, to: LEARNER })?;
-                }
-            }
-            Action::StartNew => self.start_new(node)?,
-            Action::SetRoles(roles) => self.manager()?.set_roles(node, *roles)?,
-            Action::Replace => {
-                let manager = self.manager()?;
-                manager.wait_responsive(&[node])?;
-                manager.wait_for_log(node)?;
-                manager.change(MemberChange::Replace { name })?;
-            }
-            Action::Move(_) => self.move_member(node)?,
-            _ => {}
-        }
-        Ok(())
     }
 
     /// Revokes the keys of nodes that lost their disks, because a lost disk holds the node's
@@ -110,17 +59,14 @@ impl Deployer<'_> {
             let is_lost = |found: &NodeFacts| {
                 self.facts.needs_join(name, found) && found.keys == FileState::Absent
             };
-            let line = fs::read_to_string(&old).ok();
-            let Some(line) = line.filter(|_| self.facts.nodes.get(name).is_some_and(is_lost))
-            else {
+            if !self.facts.nodes.get(name).is_some_and(is_lost) || fs::read_to_string(&old).is_err()
+            {
                 continue;
-            };
+            }
             if self.issuer.prepare(Signing::Bundle).is_ok() {
                 self.issuer.revoke(&Target::File(old), "lost with its log", SystemTime::now())?;
             } else {
-                let kept = self.issuer.keys().node_path(name, LOST_KEY);
-                write_text(&kept, &line)?;
-                let kept = shell_words::quote(&kept.to_string_lossy()).into_owned();
+                let kept = self.set_key_aside(name)?;
                 let until = ctl_hint!("until: {}", "keys revoke {kept}");
                 on_step(&format!("{name}: its lost key stays valid {until}"))?;
             }
@@ -136,16 +82,12 @@ impl Deployer<'_> {
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         self.manager()?.wait_until_durable()?;
-        let file = self.issuer.keys().node_path(name, NODE_KEY);
         if self.issuer.prepare(Signing::Bundle).is_err() {
-            // The command must not use the node's name, which a new member may have by then.
-            let kept = self.issuer.keys().node_path(name, LOST_KEY);
-            write_text(&kept, &fs::read_to_string(&file).map_err(KeysError::file("read", &file))?)?;
-            let kept = shell_words::quote(&kept.to_string_lossy()).into_owned();
+            let kept = self.set_key_aside(name)?;
             let until = ctl_hint!("until you run, with the root key: {}", "keys revoke {kept}");
             return on_step(&format!("warning: the key of {name} stays valid {until}"));
         }
-        let key = Target::File(file);
+        let key = Target::File(self.issuer.keys().node_path(name, NODE_KEY));
         self.issuer.revoke(&key, "removed from the cluster", SystemTime::now())?;
         // The plan already reports the unreachable hosts. Their nodes get the bundle from the log.
         let mut reachable = Vec::from_iter(&self.cluster.topology.nodes);
@@ -159,9 +101,17 @@ impl Deployer<'_> {
         self.publish_bundle(on_step)
     }
 
+    /// Copies a node's public key to [`LOST_KEY`], and returns that path, quoted for a shell. A
+    /// later revocation must not use the node's name, which a new member may have by then.
+    fn set_key_aside(&self, name: &str) -> Result<String, Failure> {
+        let [file, kept] = [NODE_KEY, LOST_KEY].map(|it| self.issuer.keys().node_path(name, it));
+        write_text(&kept, &fs::read_to_string(&file).map_err(KeysError::file("read", &file))?)?;
+        Ok(shell_words::quote(&kept.to_string_lossy()).into_owned())
+    }
+
     /// Starts a joining node. A node without a log first gets a genesis file, which tells it to
     /// create an empty log for this cluster.
-    fn start_new(&mut self, node: &NodeSpec) -> Result<(), Failure> {
+    pub(super) fn start_new(&mut self, node: &NodeSpec) -> Result<(), Failure> {
         let cluster = self.cluster;
         let paths = NodePaths::of(node);
         let found = cluster.inspect(node)?;
@@ -191,7 +141,7 @@ impl Deployer<'_> {
     ///
     /// With `purge`, also waits for the remaining learners to catch up, and then deletes the node's
     /// data.
-    fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
+    pub(super) fn retire(&mut self, name: &str, purge: bool) -> Result<(), Failure> {
         self.manager()?.wait_until_durable()?;
         if purge {
             self.manager()?.wait_until_stored(name)?;

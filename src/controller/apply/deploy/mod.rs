@@ -50,6 +50,7 @@ use crate::plan::Blocker;
 use crate::plan::access::{Access, resolve_accounts};
 use crate::plan::first_raise::first_version;
 use crate::plan::step::{Action, Plan, SidecarAction, Step};
+use paxos_ssh_core::paxos::members::change::MemberChange;
 use paxos_ssh_interface::transport::pki::{identity, logins};
 use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use rand::RngExt;
@@ -63,6 +64,7 @@ use std::time::{Duration, SystemTime};
 /// A deployment under way.
 pub struct Deployer<'a> {
     pub(crate) cluster: &'a Cluster,
+    plan: &'a Plan,
     /// The observed state of the hosts, from which the plan was computed.
     pub(crate) facts: &'a Facts,
     pub(crate) issuer: Issuer,
@@ -129,15 +131,29 @@ pub fn apply(
     if state != facts.state {
         return Err(stale_plan_error());
     }
-    let (failed, faults, moved, manager) = Default::default();
-    let mut deployer =
-        Deployer { cluster, facts, issuer, state, manager, failed, faults, moved, revision };
+    let mut deployer = Deployer {
+        cluster,
+        plan,
+        facts,
+        issuer,
+        state,
+        manager: None,
+        failed: BTreeMap::new(),
+        faults: Vec::new(),
+        moved: BTreeSet::new(),
+        revision,
+    };
     let path = deployer.execute(steps, exclusive.as_ref(), on_step);
     // Even if the run was aborted, also report the nodes that failed earlier.
     let ended = path.as_ref().err().cloned();
     let blockers = plan.blockers.iter().map(Blocker::to_failure);
     let failures = ended.into_iter().chain(blockers).chain(deployer.failed.into_values());
     merge_failures(failures.chain(deployer.faults).collect()).map_or(path, Err)
+}
+
+/// Splits `steps` before the first step that satisfies `is_first`.
+fn split_before(steps: &[Step], is_first: impl Fn(&Step) -> bool) -> (&[Step], &[Step]) {
+    steps.split_at(steps.iter().position(is_first).unwrap_or(steps.len()))
 }
 
 fn stale_plan_error() -> Failure {
@@ -156,46 +172,29 @@ pub fn merge_failures(failures: Vec<Failure>) -> Option<Failure> {
 impl<'a> Deployer<'a> {
     fn execute(
         &mut self,
-        all_steps: &[Step],
-        mut exclusive: Option<&ClusterLock>,
+        steps: &[Step],
+        exclusive: Option<&ClusterLock>,
         on_step: StepCallback<'_>,
     ) -> Result<PathBuf, Failure> {
-        let (steps, of_sidecars) =
-            all_steps.split_at(all_steps.partition_point(|it| it.of_sidecar().is_none()));
-        // `exclusive` and `unprepared` are each taken once, to run a preparation before the first
-        // step that needs it. `unprepared` stands for sending the nodes their peers' addresses.
-        let mut unprepared = Some(steps);
-        for step in steps {
-            let failed: Vec<&String> = self.failed.keys().collect();
-            let Some(step) = step.without(&failed) else { continue };
-            let is_early = step.action == Action::SendProgram;
-            if let Some(exclusive) = exclusive.take_if(|_| !is_early) {
-                // Now that the `paxos` binary has been sent, lock the new hosts too. A host cannot
-                // be locked without that binary.
-                exclusive.extend()?;
-                self.check_plan(all_steps)?;
-            }
-            on_step(&step.to_string())?;
-            if let Some(steps) = unprepared.take_if(|_| step.action.needs_links()) {
-                // Record the locations before nodes start, in case this run does not finish.
-                record_directories(self.cluster);
-                record_hosts(self.cluster);
-                self.update_outbound_nodes(steps);
-                self.prepare_moves(steps)?;
-            }
-            for (node, failure) in self.execute_step(&step, on_step)? {
-                let given_up = format!("{node}: given up: {}", failure.message);
-                self.failed.insert(node, failure);
-                on_step(&given_up)?;
-            }
+        let (uploads, rest) = split_before(steps, |step| step.action != Action::SendProgram);
+        let (of_nodes, of_sidecars) = split_before(rest, |step| step.of_sidecar().is_some());
+        self.execute_steps(uploads, on_step)?;
+        let changes_nodes = of_nodes.iter().any(|step| self.without_failed(step).is_some());
+        if changes_nodes && let Some(exclusive) = exclusive {
+            // Now that the `paxos` binary has been sent, lock the new hosts too. A host cannot be
+            // locked without that binary.
+            exclusive.extend()?;
         }
-        if exclusive.is_some() && !of_sidecars.is_empty() {
-            // The loop above checks the plan only if it runs a step other than `SendProgram`. It
-            // ran no such step, so check the plan now.
-            self.check_plan(all_steps)?;
+        if changes_nodes || !of_sidecars.is_empty() {
+            self.check_plan(steps)?;
         }
-        if let Some(steps) = unprepared {
-            self.update_outbound_nodes(steps);
+        let (installations, later) = split_before(of_nodes, |step| step.action.needs_links());
+        self.execute_steps(installations, on_step)?;
+        if !later.is_empty() {
+            // Record the locations before nodes start, in case this run does not finish.
+            record_directories(self.cluster);
+            record_hosts(self.cluster);
+            self.execute_steps(later, on_step)?;
         }
         self.record_version(self.facts.version)?;
         if self.facts.reported.is_some() {
@@ -217,29 +216,47 @@ impl<'a> Deployer<'a> {
         Ok(ssh_config)
     }
 
-    /// Executes a step. If it fails on individual nodes and the deployment can continue without
-    /// them, returns those nodes with their errors.
+    /// Returns the step without the nodes that have failed, unless nothing is left of it.
+    fn without_failed(&self, step: &Step) -> Option<Step> {
+        step.without(&Vec::from_iter(self.failed.keys()))
+    }
+
+    fn execute_steps(&mut self, steps: &[Step], on_step: StepCallback<'_>) -> Result<(), Failure> {
+        for step in steps {
+            let Some(step) = self.without_failed(step) else { continue };
+            on_step(&step.to_string())?;
+            for (node, outcome) in step.nodes.iter().zip(self.execute_step(&step, on_step)?) {
+                let Err(failure) = outcome else { continue };
+                let given_up = format!("{node}: given up: {}", failure.message);
+                self.failed.insert(node.clone(), failure);
+                on_step(&given_up)?;
+            }
+            if step.action.changes_members() {
+                self.remember_members()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Executes a step. If the deployment can continue without the nodes on which the step fails,
+    /// returns the outcome for each node.
     ///
     /// Returns `Err` if the whole deployment must stop. For example, after a failed restart, the
     /// next node must not be stopped.
+    #[deny(clippy::wildcard_enum_match_arm, reason = "every kind of step must be executed")]
     fn execute_step(
         &mut self,
         step: &Step,
         on_step: StepCallback<'_>,
-    ) -> Result<Vec<(String, Failure)>, Failure> {
-        if step.action.changes_members() {
-            return self.change_members(step).map(|()| Vec::new());
-        }
-        if step.action == Action::RevokeKey {
-            step.nodes.iter().try_for_each(|name| self.revoke_removed(name, on_step))?;
-            return Ok(Vec::new());
-        }
+    ) -> Result<Vec<Result<(), Failure>>, Failure> {
         let cluster = self.cluster;
-        let nodes = step.nodes.iter().map(|name| cluster.known_node(name));
-        let nodes: Vec<&NodeSpec> = nodes.collect::<Result<_, _>>()?;
-        let mut outcomes: Vec<Result<(), Failure>> = Vec::new();
+        // The steps that remove a node use `names`, because that node is not in the inventory.
+        let mut names = step.nodes.iter();
+        let nodes = Vec::from_iter(names.clone().filter_map(|name| cluster.topology.node(name)));
+        let mut each = nodes.iter();
+        let mut outcomes = Vec::new();
         match &step.action {
-            // Handled by `apply`.
+            // `apply` has created the keys by opening them.
             Action::CreateKeys => {}
             Action::SendProgram => {
                 if changes_any(cluster, self.facts, &step.nodes) {
@@ -260,33 +277,42 @@ impl<'a> Deployer<'a> {
             Action::IssueOperator => _ = self.issuer.ensure_operator(SystemTime::now())?,
             Action::Form => self.form()?,
             Action::Install { settings, .. } => {
-                outcomes.extend(nodes.iter().map(|node| self.install(node, settings.as_deref())))
+                outcomes.extend(each.map(|node| self.install(node, settings.as_deref())));
             }
-            Action::SetAccess(to) => outcomes.extend(nodes.iter().map(|it| self.grant(it, to))),
-            Action::GiveGenesis => outcomes.extend(nodes.iter().map(|it| self.send_genesis(it))),
-            Action::Start => outcomes.extend(nodes.iter().map(|node| start(cluster, node))),
-            Action::Reload => outcomes.extend(nodes.iter().map(|node| {
-                let keys = self.issuer.keys();
-                KeyManager::of(cluster).deliver_to(keys, node, None, true)?;
+            Action::SetAccess(access) => outcomes.extend(each.map(|node| self.grant(node, access))),
+            Action::GiveGenesis => outcomes.extend(each.map(|node| self.send_genesis(node))),
+            Action::SendAddresses => self.update_addresses(&nodes),
+            Action::RestartToMove => self.restart_before_moves(&nodes)?,
+            Action::Start => outcomes.extend(each.map(|node| start(cluster, node))),
+            Action::Reload => outcomes.extend(each.map(|node| {
+                KeyManager::of(cluster).deliver_to(self.issuer.keys(), node, None, true)?;
                 Ok(())
             })),
             Action::ReloadSettings => {
                 let manager = self.manager()?;
-                outcomes.extend(nodes.iter().map(|node| manager.reload_settings(node)));
+                outcomes.extend(each.map(|node| manager.reload_settings(node)));
             }
             Action::Wait => self.wait(&nodes)?,
             // Moving these nodes to their new addresses has already restarted them.
             Action::Restart if step.nodes.iter().all(|node| self.moved.contains(node)) => {}
-            Action::Restart => {
-                let manager = self.manager()?;
-                nodes.iter().try_for_each(|node| manager.restart(node))?;
-            }
+            Action::Restart => each.try_for_each(|node| self.manager()?.restart(node))?,
             Action::Raise(version) => self.raise_version(*version)?,
-            // Handled by `change_members` or `deploy_sidecars`.
-            _ => {}
+            Action::AddMember => each.try_for_each(|node| self.manager()?.add(node))?,
+            Action::StartNew => each.try_for_each(|node| self.start_new(node))?,
+            Action::SetRoles(roles) => {
+                each.try_for_each(|node| self.manager()?.set_roles(node, *roles))?;
+            }
+            Action::Replace => each.try_for_each(|node| self.manager()?.replace(node))?,
+            Action::Move(_) => each.try_for_each(|node| self.move_member(node))?,
+            &Action::SetQuorums(phase1, phase2) => {
+                self.manager()?.change(MemberChange::Quorums { phase1, phase2 })?;
+            }
+            Action::RemoveMember => names.try_for_each(|name| self.remove_member(name))?,
+            Action::Retire { purge } => names.try_for_each(|name| self.retire(name, *purge))?,
+            Action::RevokeKey => names.try_for_each(|name| self.revoke_removed(name, on_step))?,
+            Action::Sidecar(..) => unreachable!("`execute` passes these to `deploy_sidecars`"),
         }
-        let outcomes = step.nodes.iter().zip(outcomes);
-        Ok(outcomes.filter_map(|(node, done)| Some((node.clone(), done.err()?))).collect())
+        Ok(outcomes)
     }
 
     fn raise_version(&mut self, version: u16) -> Result<(), Failure> {

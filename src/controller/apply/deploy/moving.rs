@@ -15,10 +15,11 @@ use crate::apply::nodes::guard::Disruption;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::observe::faults::has_quorum;
+use crate::facts::settings_file::addresses_text;
 use crate::host::error::HostError;
 use crate::host::wait::{becomes_true, in_parallel};
 use crate::host::{NodePaths, in_keys};
-use crate::plan::step::{Action, Step};
+use crate::plan::step::Action;
 use paxos_ssh_core::paxos::members::change::MemberChange;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_server::network::peers::routes::ADDRESSES;
@@ -34,13 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// the errors. A caller may ignore the error for an unreachable host, because any later deployment
 /// step on that host reports the problem.
 pub(crate) fn send_addresses(cluster: &Cluster, nodes: &[&NodeSpec]) -> Vec<HostError> {
-    // The file has a line `ID HOST:PORT` for each node, and a line `name ID NAME` for each node
-    // that has a role.
-    let lines =
-        cluster.topology.nodes.iter().map(|node| format!("{} {}\n", node.id.0, node.address()));
-    let with_role = cluster.topology.nodes.iter().filter(|node| !node.roles().is_empty());
-    let names = with_role.map(|node| format!("name {} {}\n", node.id.0, node.name));
-    let text: String = lines.chain(names).collect();
+    let text = addresses_text(&cluster.topology);
     let sent = in_parallel(nodes, |node| {
         cluster.host.receive(&NodePaths::of(node), &in_keys(ADDRESSES), 0o644, text.as_bytes())
     });
@@ -65,62 +60,30 @@ impl NodeManager<'_> {
 }
 
 impl Deployer<'_> {
-    /// Returns whether the node is on its host, or one of `steps` puts it there.
-    fn is_installed(&self, node: &NodeSpec, steps: &[Step]) -> bool {
-        let installs = |step: &Step| {
-            matches!(step.action, Action::Install { .. } | Action::GiveGenesis)
-                && step.nodes.contains(&node.name)
-        };
-        let found = self.facts.nodes.get(&node.name);
-        found.is_some_and(|it| (it.log || it.genesis_waiting) && it.occupant.is_none())
-            || steps.iter().any(installs)
-    }
-
-    /// Sends the addresses of all members to the nodes that accept no inbound connections. Such a
-    /// node must itself open the connection to a new member, so it needs that member's address.
-    /// Every deployment sends the addresses, in case a host was unreachable during the previous
-    /// one.
-    pub(super) fn update_outbound_nodes(&mut self, steps: &[Step]) {
-        let is_installed = |node: &NodeSpec| self.is_installed(node, steps);
-        let nodes = self.cluster.topology.nodes.iter();
-        let nodes = Vec::from_iter(nodes.filter(|node| node.dials_out() && is_installed(node)));
-        for error in send_addresses(self.cluster, &nodes) {
-            let message =
-                format!("{} is outbound-only and may not find new members: {error}", error.node);
-            let hint = ctl_hint!("fix the problem and deploy again: {}", "deploy");
-            self.faults.push(Failure::new(Code::Internal, message, hint));
+    /// Sends the addresses of all members to `nodes`.
+    pub(super) fn update_addresses(&mut self, nodes: &[&NodeSpec]) {
+        for error in send_addresses(self.cluster, nodes) {
+            if self.cluster.topology.node(&error.node).is_some_and(NodeSpec::dials_out) {
+                let message = format!(
+                    "{} is outbound-only and may not find new members: {error}",
+                    error.node
+                );
+                let hint = ctl_hint!("fix the problem and deploy again: {}", "deploy");
+                self.faults.push(Failure::new(Code::Internal, message, hint));
+            }
         }
     }
 
-    /// Distributes the new addresses before the `Move` steps run, so that the nodes can find each
-    /// other.
-    pub(super) fn prepare_moves(&mut self, steps: &[Step]) -> Result<(), Failure> {
-        let cluster = self.cluster;
-        let facts = self.facts;
-        let moves = steps.iter().filter(|step| matches!(step.action, Action::Move(_)));
-        let moving: Vec<&String> = moves.flat_map(|step| &step.nodes).collect();
-        if moving.is_empty() {
-            return Ok(());
-        }
-        let mut nodes = cluster.named_nodes(&[])?;
-        nodes.retain(|node| self.is_installed(node, steps));
-        send_addresses(cluster, &nodes);
-        nodes.retain(|node| {
-            let found = &facts.nodes[&node.name];
-            let must_restart = found.restarts_to_move() || found.needs_restart();
-            moving.contains(&&node.name) && found.log && found.running.is_some() && must_restart
-        });
-        if nodes.is_empty() {
-            return Ok(());
-        }
+    /// Restarts `nodes` at their new addresses, unless that can wait for their `Move` steps.
+    pub(super) fn restart_before_moves(&mut self, nodes: &[&NodeSpec]) -> Result<(), Failure> {
         if !self.manager()?.wait_for_quorum() {
             // The cluster is down until these nodes listen on their new addresses, so restart them
             // without a quorum check.
-            return nodes.into_iter().try_for_each(|node| self.restart_to_move(node));
+            return nodes.iter().try_for_each(|node| self.restart_to_move(node));
         }
         // An unfinished first deployment raises the cluster version before it moves members, and
         // that step needs a response from every node at its new address.
-        if steps.iter().any(|step| matches!(step.action, Action::Raise(_))) {
+        if self.plan.steps.iter().any(|step| matches!(step.action, Action::Raise(_))) {
             for node in nodes {
                 self.manager()?.must_spare(&node.name, Disruption::Restart)?;
                 self.restart_to_move(node)?;

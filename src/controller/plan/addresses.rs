@@ -1,0 +1,64 @@
+//! Plans the steps that let nodes find each other at addresses which are not in their logs yet.
+
+use super::step::{Action, Plan, Step};
+use crate::desired::Topology;
+use crate::facts::found::Facts;
+
+/// Inserts the steps before the first step that needs connected nodes.
+///
+/// If a member moves, all nodes need the inventory's addresses. A node that accepts no inbound
+/// connections always needs them, because it must itself connect to a new member. These nodes get
+/// the addresses even if `plan` has been limited to other nodes.
+pub(super) fn add_address_steps(topology: &Topology, facts: &Facts, plan: &mut Plan) {
+    let is_move = |step: &Step| matches!(step.action, Action::Move(_));
+    let installs =
+        |step: &Step| matches!(step.action, Action::Install { .. } | Action::GiveGenesis);
+    let has_moves = plan.steps.iter().any(is_move);
+    let mut send = Step::from(Action::SendAddresses);
+    let mut restart = Step::from(Action::RestartToMove);
+    for node in &topology.nodes {
+        let Some(found) = facts.nodes.get(&node.name) else { continue };
+        let own_steps = || plan.steps.iter().filter(|step| step.nodes.contains(&node.name));
+        let is_there = (found.log || found.genesis_waiting) && found.occupant.is_none();
+        if !is_there && !own_steps().any(installs) {
+            continue;
+        }
+        if !found.has_addresses && (has_moves || node.dials_out()) {
+            send.nodes.push(node.name.clone());
+        }
+        let must_restart = found.restarts_to_move() || found.needs_restart();
+        if found.log && must_restart && own_steps().any(is_move) {
+            restart.nodes.push(node.name.clone());
+        }
+    }
+    let is_later = |step: &Step| step.action.needs_links() || step.of_sidecar().is_some();
+    let at = plan.steps.iter().position(is_later).unwrap_or(plan.steps.len());
+    plan.steps.splice(at..at, [send, restart].into_iter().filter(|step| !step.nodes.is_empty()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::host::found::FileState;
+    use crate::plan::planner::tests::{at, settled, three_nodes};
+
+    #[test]
+    fn before_a_move_the_addresses_go_to_the_installed_nodes_that_lack_them() {
+        let facts = settled(|facts| {
+            at(facts, "n1").has_addresses = true;
+            at(facts, "n2").settings = FileState::Differs;
+            at(facts, "n3").log = false;
+        });
+        let planned = |steps: &[Step]| {
+            let mut plan = Plan { steps: steps.to_vec(), ..Plan::default() };
+            add_address_steps(&three_nodes(), &facts, &mut plan);
+            plan.steps
+        };
+        assert_eq!(planned(&[]), []);
+        let certify = Step::of(Action::Certify, "n2");
+        let moves = Step::of(Action::Move("h:1".to_owned()), "n2");
+        let [send, restart] =
+            [Action::SendAddresses, Action::RestartToMove].map(|action| Step::of(action, "n2"));
+        assert_eq!(planned(&[certify.clone(), moves.clone()]), [certify, send, restart, moves]);
+    }
+}

@@ -11,7 +11,7 @@ pub(crate) const NEEDS_ROOT: &str = "set ansible_become: true to install with su
     paxos_data_dir to a directory that the login account owns, such as ~/paxos";
 
 /// An operation on a host failed.
-#[derive(Debug, Error)]
+#[derive(Debug, Clone, Error)]
 #[error("{node}: cannot {what}: {reason}")]
 pub struct HostError {
     /// The name of the affected node or sidecar.

@@ -202,9 +202,9 @@ impl Action {
     }
 }
 
-/// The action of a step in a CA rotation.
+/// A step of a CA rotation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CaAction {
+pub enum CaStep {
     /// Makes the new CA, which signs nothing yet.
     Create(CaRole),
     /// Renews each certificate that expires soon, or that was signed by a CA other than the current
@@ -221,35 +221,33 @@ pub enum CaAction {
     Prove,
     /// Removes the CA that is being retired from the trust bundle.
     Retire(CaRole),
-    /// Makes one node stop trusting the CA that is being retired.
-    Drop(CaRole),
+    /// Makes this node stop trusting the CA that is being retired.
+    Drop(CaRole, String),
     /// Deletes the private key of the retired CA.
     Settle(CaRole),
 }
 
 /// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Step<A = Action> {
+pub struct Step {
     /// The action.
-    pub action: A,
+    pub action: Action,
     /// The target nodes. Empty for a cluster-wide step.
     pub nodes: Vec<String>,
 }
 
-impl<A> From<A> for Step<A> {
-    fn from(action: A) -> Step<A> {
+impl From<Action> for Step {
+    fn from(action: Action) -> Step {
         Step { action, nodes: Vec::new() }
     }
 }
 
-impl<A> Step<A> {
+impl Step {
     /// Returns a step for one node.
-    pub(crate) fn of(action: A, node: &str) -> Step<A> {
+    pub(crate) fn of(action: Action, node: &str) -> Step {
         Step { action, nodes: vec![node.to_owned()] }
     }
-}
 
-impl Step {
     pub fn of_sidecar(&self) -> Option<(&Sidecar, &SidecarAction)> {
         let Action::Sidecar(sidecar, action, _) = &self.action else { return None };
         Some((sidecar, action))
@@ -353,22 +351,20 @@ impl fmt::Display for Step {
     }
 }
 
-impl fmt::Display for Step<CaAction> {
+impl fmt::Display for CaStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.action {
-            CaAction::Create(role) => write!(f, "make a new {role} CA"),
-            CaAction::Certify => f.write_str("renew outdated certificates"),
-            CaAction::Deliver(epoch) => write!(f, "deliver trust bundle {epoch} to the nodes"),
-            CaAction::Switch(role) => write!(f, "have the new {role} CA sign"),
-            CaAction::Return(role) => write!(f, "go back to the {role} CA of before"),
-            CaAction::Prove => f.write_str("make a new login at every node that runs"),
-            CaAction::Retire(role) => {
+        match self {
+            CaStep::Create(role) => write!(f, "make a new {role} CA"),
+            CaStep::Certify => f.write_str("renew outdated certificates"),
+            CaStep::Deliver(epoch) => write!(f, "deliver trust bundle {epoch} to the nodes"),
+            CaStep::Switch(role) => write!(f, "have the new {role} CA sign"),
+            CaStep::Return(role) => write!(f, "go back to the {role} CA of before"),
+            CaStep::Prove => f.write_str("make a new login at every node that runs"),
+            CaStep::Retire(role) => {
                 write!(f, "remove the unused {role} CA from the trust bundle")
             }
-            CaAction::Drop(role) => {
-                write!(f, "{}: stop trusting the unused {role} CA", self.nodes.join(", "))
-            }
-            CaAction::Settle(role) => write!(f, "keep the key of one {role} CA"),
+            CaStep::Drop(role, node) => write!(f, "{node}: stop trusting the unused {role} CA"),
+            CaStep::Settle(role) => write!(f, "keep the key of one {role} CA"),
         }
     }
 }

@@ -54,13 +54,6 @@ pub struct NodeManager<'a> {
     pub(crate) client: NodeClient,
 }
 
-/// The cluster's membership, and each member's response to a status query. The maps are keyed by
-/// node name.
-struct MemberSurvey {
-    membership: Option<Membership>,
-    responses: BTreeMap<String, NodeResponse>,
-}
-
 /// Restarts the nodes one at a time, faulty nodes first and the leader last, and waits for each to
 /// rejoin. Stops at the first failure.
 pub fn rolling_restart(
@@ -201,18 +194,10 @@ impl<'a> NodeManager<'a> {
         Err(Failure::new(Code::Busy, message, hint))
     }
 
-    /// Returns the membership and each member's status. Members missing from the inventory are
-    /// queried too.
-    pub(crate) fn query_members(
-        &self,
-    ) -> Result<(Option<Membership>, BTreeMap<String, NodeResponse>), Failure> {
-        self.survey().map(|survey| (survey.membership, survey.responses))
-    }
-
     /// Returns the members and their faults, or `None` if the members are unknown. Uses the members
     /// that the nodes report, because the inventory may have been edited since the last deployment.
     pub(crate) fn query_faults(&self) -> Result<Option<ClusterFaults>, Failure> {
-        let MemberSurvey { membership, responses } = self.survey()?;
+        let (membership, responses) = self.query_members()?;
         must_be_supported(responses.values().flatten())?;
         let may_run = |name: &str| {
             self.cluster
@@ -223,7 +208,11 @@ impl<'a> NodeManager<'a> {
         Ok(membership.map(|members| ClusterFaults::reported(members, &responses, may_run)))
     }
 
-    fn survey(&self) -> Result<MemberSurvey, Failure> {
+    /// Returns the membership and each member's status. Members missing from the inventory are
+    /// queried too.
+    pub(crate) fn query_members(
+        &self,
+    ) -> Result<(Option<Membership>, BTreeMap<String, NodeResponse>), Failure> {
         let state = self.cluster.state()?;
         let mut contacts = self.cluster.contacts();
         for member in state.iter().flat_map(|state| state.known().members) {
@@ -255,7 +244,7 @@ impl<'a> NodeManager<'a> {
         let unlisted: Vec<Contact> =
             unlisted.filter_map(|member| Contact::at(&member.name, &member.address)).collect();
         responses.extend(self.client.query_all(&unlisted, QUERY_TIMEOUT));
-        Ok(MemberSurvey { membership, responses })
+        Ok((membership, responses))
     }
 
     /// Waits until all of `nodes` respond and at least one knows a leader.

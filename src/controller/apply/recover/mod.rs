@@ -40,12 +40,12 @@ use crate::host::wait::STOP_GRACE;
 use crate::host::{NodePaths, Wanted, names};
 use crate::keys::Issuer;
 use crate::keys::issued::Target;
+use crate::keys::nodes::NODE_KEY;
 use decision::PreparedRecovery;
 pub use inspect::inspect_survivors;
 use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use paxos_ssh_server::formats::log::recovery_file::{decode_recovery, encode_recovery};
 use serde::Serialize;
-use std::fs;
 use std::time::SystemTime;
 use survivors::Decision;
 
@@ -156,21 +156,13 @@ pub fn recover(
     }
     // Revoking the lost nodes needs the signing key. Unlock it before stopping the survivors, so
     // that they do not stay down because of a passphrase prompt or an unusable key.
-    if needs_revocation(&issuer, lost) {
+    if lost.iter().any(|name| issuer.keys().unrevoked_key(name).is_some()) {
         issuer.prepare(Signing::Bundle)?;
     }
     issuer.merge()?;
     let _exclusive = ClusterLock::of_all(cluster, "recover")?;
     let mut recovery = Recovery { cluster, lost, state: cluster.deployed_state()?, revision };
     recovery.execute(from, &mut issuer, on_step)
-}
-
-/// Returns whether the keys directory has an unrevoked key of a lost node.
-fn needs_revocation(issuer: &Issuer, lost: &[String]) -> bool {
-    lost.iter().any(|name| {
-        let line = fs::read_to_string(issuer.keys().node_path(name, "node_key.pub"));
-        line.is_ok_and(|line| !issuer.keys().is_revoked(&line))
-    })
 }
 
 impl<'a> Recovery<'a> {
@@ -252,7 +244,7 @@ impl<'a> Recovery<'a> {
     ) -> Result<Vec<String>, Failure> {
         let mut unrevoked = Vec::new();
         for name in self.state.recoveries.iter().flat_map(|recovery| &recovery.lost) {
-            let key = issuer.keys().node_path(name, "node_key.pub");
+            let key = issuer.keys().node_path(name, NODE_KEY);
             if !key.exists() {
                 unrevoked.push(name.clone());
                 continue;

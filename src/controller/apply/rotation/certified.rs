@@ -164,9 +164,9 @@ impl Certified {
 
     fn fail_if_incomplete(&self, otherwise: &str) -> Result<(), Failure> {
         if !self.unread.is_empty() {
-            let unread = self.unread.iter().map(|error| (error.to_string(), error.hint.clone()));
+            let unread = self.unread.iter().cloned().map(Failure::from);
             let message = "not every node received a new certificate";
-            return Err(unfinished(message, unread.collect(), resume_hint()));
+            return Err(unfinished(message, unread, resume_hint()));
         }
         let Some(why) = &self.unsigned else { return Ok(()) };
         let hint = format!("{}; {}", why.hint, resume_hint());

@@ -18,7 +18,7 @@ use crate::facts::members::hint_to_list;
 use crate::facts::placement::locate::found_elsewhere;
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
-use crate::plan::step::{CaAction, Step};
+use crate::plan::step::CaStep;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// Returns the hint that tells the operator to run `keys resume`; see [`KeyManager::resume`].
@@ -80,7 +80,7 @@ impl<'a> KeyManager<'a> {
         keys: &ClusterKeys,
         on_step: StepCallback<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
-        on_step(&Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string())?;
+        on_step(&CaStep::Deliver(keys.trust_bundle().epoch).to_string())?;
         self.deliver_quietly(keys, on_step)
     }
 
@@ -95,8 +95,7 @@ impl<'a> KeyManager<'a> {
         if missed.is_empty() {
             return Ok(delivered);
         }
-        let missed = missed.into_iter().map(|Missed { why, .. }| (why.message, why.hint));
-        let mut failure = incomplete_delivery(keys.trust_bundle().epoch, missed.collect());
+        let mut failure = incomplete_delivery(keys, missed.into_iter().map(|it| it.why));
         if let Ok(Some((role, _))) = keys.rotating()
             && keys.has_paused(role).unwrap_or(false)
         {
@@ -188,9 +187,12 @@ impl<'a> KeyManager<'a> {
     }
 }
 
-/// Builds the error for an incomplete delivery. `missed` holds a reason and a hint for each failed
-/// node.
-pub(super) fn incomplete_delivery(epoch: u64, missed: Vec<(String, String)>) -> Failure {
+/// Builds the error for an incomplete delivery. `missed` holds the error of each failed node.
+pub(super) fn incomplete_delivery(
+    keys: &ClusterKeys,
+    missed: impl IntoIterator<Item = Failure>,
+) -> Failure {
+    let epoch = keys.trust_bundle().epoch;
     let message = format!(
         "trust bundle {epoch} is signed, but not active on every node; the others still accept \
          revoked keys and old CAs"
@@ -199,8 +201,13 @@ pub(super) fn incomplete_delivery(epoch: u64, missed: Vec<(String, String)>) -> 
 }
 
 /// Like [`incomplete_delivery`], with a custom message and a final hint `last`.
-pub(crate) fn unfinished(message: &str, missed: Vec<(String, String)>, last: String) -> Failure {
-    let (reasons, mut hints): (Vec<String>, Vec<String>) = missed.into_iter().unzip();
+pub(crate) fn unfinished(
+    message: &str,
+    missed: impl IntoIterator<Item = Failure>,
+    last: String,
+) -> Failure {
+    let (reasons, mut hints): (Vec<String>, Vec<String>) =
+        missed.into_iter().map(|why| (why.message, why.hint)).unzip();
     hints.push(last);
     let message = format!("{message}:\n  {}", reasons.join("\n  "));
     Failure::new(Code::Internal, message, hints.join("\n"))

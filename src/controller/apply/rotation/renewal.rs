@@ -18,7 +18,7 @@ use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
 use crate::keys::{ClusterKeys, Issuer, KeysError, OPERATOR};
-use crate::plan::step::{CaAction, Step};
+use crate::plan::step::CaStep;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,8 +74,7 @@ impl Renewal {
     /// Combines the errors in `missed` into a single failure.
     pub fn failure(&self) -> Option<Failure> {
         let code = self.missed.first()?.why.code;
-        let reason = |one: &Missed| (one.why.message.clone(), one.why.hint.clone());
-        let mut reasons: Vec<_> = self.missed.iter().map(reason).collect();
+        let mut reasons = Vec::from_iter(self.missed.iter().map(|one| one.why.clone()));
         // A missing CA key produces the same error for every node.
         reasons.dedup();
         let last = ctl_hint!("then renew again: {}", "keys renew");
@@ -145,7 +144,7 @@ impl KeyManager<'_> {
         self.hand_out(issuer.keys(), wanted, &mut missed, on_step)?;
         on_step(&match issuer.keys() {
             keys if keys.needs_merge => "deliver the certificates to the nodes".to_owned(),
-            keys => Step::from(CaAction::Deliver(keys.trust_bundle().epoch)).to_string(),
+            keys => CaStep::Deliver(keys.trust_bundle().epoch).to_string(),
         })?;
         let (delivered, unreached) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(unreached);
@@ -208,7 +207,7 @@ impl KeyManager<'_> {
         if missed.is_empty() {
             return Ok(());
         }
-        let reasons = missed.into_iter().map(|(_, why)| (why.message, why.hint)).collect();
+        let reasons = missed.into_iter().map(|(_, why)| why);
         let message = "the nodes have the new credentials, but some sidecars do not";
         Err(unfinished(message, reasons, ctl_hint!("then deliver them: {}", "keys renew")))
     }
@@ -284,7 +283,7 @@ impl KeyManager<'_> {
             let undelivered = sidecars::deliver(self.cluster, &issuer, self.left_out, on_step)?;
             let missed: BTreeMap<_, _> =
                 undelivered.into_iter().chain(unchecked.failures).collect();
-            let reasons = missed.into_values().map(|why| (why.message, why.hint)).collect();
+            let reasons = missed.into_values();
             let last = ctl_hint!("then renew again: {}", "keys rotate --operators");
             return Err(unfinished("not every sidecar has a new certificate", reasons, last));
         }

@@ -17,7 +17,7 @@ use crate::host::{NodePaths, names};
 use crate::keys::newer::text_in;
 use crate::keys::repair::{Signer, Source, TrustRepair};
 use crate::keys::{ClusterKeys, Issuer};
-use crate::plan::step::{CaAction, Step};
+use crate::plan::step::CaStep;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::identity;
 use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
@@ -54,8 +54,8 @@ impl Repair {
             ));
         }
         lines.extend(self.reset.iter().map(|node| reset_step(node)));
-        let last = [CaAction::Certify, CaAction::Deliver(self.trust.epoch())];
-        lines.extend(last.map(|action| Step::from(action).to_string()));
+        let last = [CaStep::Certify, CaStep::Deliver(self.trust.epoch())];
+        lines.extend(last.map(|step| step.to_string()));
         lines
     }
 }
@@ -159,7 +159,7 @@ impl KeyManager<'_> {
         }
         on_step(&format!("sign trust bundle {}", repair.trust.epoch()))?;
         let signed = issuer.begin_repair(&repair.trust)?;
-        on_step(&Step::from(CaAction::Certify).to_string())?;
+        on_step(&CaStep::Certify.to_string())?;
         let mut certified = self.certify_outdated(&issuer)?;
         issuer.finish_repair(&signed)?;
         // One host must not keep the repaired bundle from the others.
@@ -174,7 +174,7 @@ impl KeyManager<'_> {
             // A host with an unknown root key got no certificates above.
             certified = self.certify_outdated(&issuer)?;
         }
-        on_step(&Step::from(CaAction::Deliver(repair.trust.epoch())).to_string())?;
+        on_step(&CaStep::Deliver(repair.trust.epoch()).to_string())?;
         let (delivered, undelivered) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(undelivered.into_iter().map(|it| self.with_restart_hint(it)));
         if !missed.is_empty() {
@@ -246,8 +246,7 @@ fn incomplete(epoch: u64, missed: Vec<Missed>) -> Failure {
         "keys repair",
         "keys repair --force {names}"
     );
-    let reasons = missed.into_iter().map(|Missed { why, .. }| (why.message, why.hint));
-    unfinished(&message, reasons.collect(), last)
+    unfinished(&message, missed.into_iter().map(|it| it.why), last)
 }
 
 fn outdated(node: &str) -> Failure {

@@ -4,7 +4,7 @@ use super::commands::KeyManager;
 use super::delivery::Delivered;
 use super::rotate::{Goal, Rotated};
 use crate::facts::cluster::StepCallback;
-use crate::plan::step::{CaAction, Step};
+use crate::plan::step::CaStep;
 use paxos_ssh_interface::wire::error::Failure;
 
 impl KeyManager<'_> {
@@ -31,7 +31,7 @@ impl KeyManager<'_> {
                 (Some(rotated.clone()), rotated.delivered)
             }
             None => {
-                on_step(&Step::from(CaAction::Certify).to_string())?;
+                on_step(&CaStep::Certify.to_string())?;
                 let certified = self.certify_outdated(&issuer)?;
                 let delivered = self.deliver(issuer.keys(), on_step)?;
                 if let Err(Failure { message, hint, .. }) = report.must_own_rotation() {

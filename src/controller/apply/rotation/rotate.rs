@@ -37,7 +37,7 @@ use crate::facts::trust::CatchUp;
 use crate::keys::ClusterKeys;
 use crate::keys::ca_stages::Phase;
 use crate::keys::issuer::Issuer;
-use crate::plan::step::{CaAction, Step};
+use crate::plan::step::CaStep;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
@@ -117,32 +117,28 @@ fn stage(
     goal: Goal,
     epoch: u64,
     nodes: &[String],
-) -> (Vec<Step<CaAction>>, Option<Phase>) {
+) -> (Vec<CaStep>, Option<Phase>) {
     let (change, next) = match phase {
-        Phase::Settled => return (vec![CaAction::Create(role).into()], Some(Phase::Learning)),
+        Phase::Settled => return (vec![CaStep::Create(role)], Some(Phase::Learning)),
         Phase::Learning if goal == Goal::Undone => {
-            return (vec![CaAction::Return(role).into()], Some(Phase::DroppingNew));
+            return (vec![CaStep::Return(role)], Some(Phase::DroppingNew));
         }
         Phase::Switched if goal == Goal::Undone => {
-            return (vec![CaAction::Return(role).into()], Some(Phase::Returning));
+            return (vec![CaStep::Return(role)], Some(Phase::Returning));
         }
         _ if goal.is_reached(phase) => (vec![], None),
-        Phase::Learning => (vec![CaAction::Switch(role)], Some(Phase::Switched)),
-        Phase::Switched => {
-            (vec![CaAction::Prove, CaAction::Retire(role)], Some(Phase::DroppingOld))
-        }
-        Phase::Returning => {
-            (vec![CaAction::Prove, CaAction::Retire(role)], Some(Phase::DroppingNew))
-        }
-        Phase::DroppingOld | Phase::DroppingNew => (vec![CaAction::Settle(role)], None),
+        Phase::Learning => (vec![CaStep::Switch(role)], Some(Phase::Switched)),
+        Phase::Switched => (vec![CaStep::Prove, CaStep::Retire(role)], Some(Phase::DroppingOld)),
+        Phase::Returning => (vec![CaStep::Prove, CaStep::Retire(role)], Some(Phase::DroppingNew)),
+        Phase::DroppingOld | Phase::DroppingNew => (vec![CaStep::Settle(role)], None),
     };
     // Every stage certifies and delivers first. Its last steps, `change`, start the next stage.
-    let mut steps = vec![CaAction::Certify.into()];
+    let mut steps = vec![CaStep::Certify];
     if phase.closes_connections(role) {
-        steps.extend(nodes.iter().map(|node| Step::of(CaAction::Drop(role), node)));
+        steps.extend(nodes.iter().map(|node| CaStep::Drop(role, node.clone())));
     }
-    steps.push(CaAction::Deliver(epoch).into());
-    steps.extend(change.into_iter().map(Step::from));
+    steps.push(CaStep::Deliver(epoch));
+    steps.extend(change);
     (steps, next)
 }
 
@@ -162,13 +158,7 @@ fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal)
 }
 
 /// Returns all steps from one stage of a rotation to its goal.
-fn steps(
-    role: CaRole,
-    phase: Phase,
-    goal: Goal,
-    mut epoch: u64,
-    nodes: &[String],
-) -> Vec<Step<CaAction>> {
+fn steps(role: CaRole, phase: Phase, goal: Goal, mut epoch: u64, nodes: &[String]) -> Vec<CaStep> {
     let mut all = Vec::new();
     let mut next = Some(phase);
     while let Some(phase) = next {
@@ -188,7 +178,7 @@ impl KeyManager<'_> {
         CatchUp { keys, foreign_rotation, .. }: &CatchUp,
         role: Option<CaRole>,
         goal: Goal,
-    ) -> Result<Vec<Step<CaAction>>, Failure> {
+    ) -> Result<Vec<CaStep>, Failure> {
         let is_resumed = role.is_none();
         let part = |role, phase| -> Result<_, Failure> {
             let mut goal = goal;
@@ -308,14 +298,14 @@ impl KeyManager<'_> {
             self.must_list_all_members()?;
             for step in &steps {
                 on_step(&step.to_string())?;
-                match step.action {
-                    CaAction::Create(_) => issuer.begin_rotation(role)?,
-                    CaAction::Certify => {
+                match step {
+                    CaStep::Create(_) => issuer.begin_rotation(role)?,
+                    CaStep::Certify => {
                         certified = self.certify_outdated(issuer)?;
                         people.extend(certified.people.iter().cloned());
                         certified.may_drop(role, phase)?;
                     }
-                    CaAction::Deliver(_) => {
+                    CaStep::Deliver(_) => {
                         let result = self.deliver_quietly(issuer.keys(), on_step);
                         delivered =
                             result.map_err(|failure| certified.add_signing_error(failure))?;
@@ -331,12 +321,14 @@ impl KeyManager<'_> {
                             break;
                         }
                     }
-                    CaAction::Switch(_) => issuer.switch(role)?,
-                    CaAction::Return(_) => issuer.revert_rotation(role)?,
-                    CaAction::Prove => self.prove(issuer.keys(), &delivered)?,
-                    CaAction::Retire(_) => issuer.drop_ca(role)?,
-                    CaAction::Drop(_) => self.drop_at(issuer.keys(), &step.nodes)?,
-                    CaAction::Settle(_) => issuer.settle(role)?,
+                    CaStep::Switch(_) => issuer.switch(role)?,
+                    CaStep::Return(_) => issuer.revert_rotation(role)?,
+                    CaStep::Prove => self.prove(issuer.keys(), &delivered)?,
+                    CaStep::Retire(_) => issuer.drop_ca(role)?,
+                    CaStep::Drop(_, node) => {
+                        self.drop_at(issuer.keys(), self.cluster.known_node(node)?)?
+                    }
+                    CaStep::Settle(_) => issuer.settle(role)?,
                 }
             }
             if next.is_none() || !holders.is_empty() {
@@ -415,29 +407,23 @@ impl KeyManager<'_> {
         Ok(nodes.into_iter().map(|node| node.name.clone()).collect())
     }
 
-    /// Makes each node in `names` drop a CA: delivers the new trust bundle, and waits until the
-    /// node has reconnected to its peers.
+    /// Makes `node` drop a CA: delivers the new trust bundle, and waits until the node has
+    /// reconnected to its peers.
     ///
     /// This is allowed even if the node is needed for a quorum, because the node keeps running and
     /// reconnects immediately.
-    fn drop_at(&self, keys: &ClusterKeys, names: &[String]) -> Result<(), Failure> {
-        for node in self.cluster.named_nodes(names)? {
-            // If the node does not confirm that it uses the new bundle, it may have lost its peer
-            // connections. Abort the rotation before a second node can be disconnected.
-            let reached = self.deliver_to(keys, node, None, false).map_err(|error| {
-                incomplete_delivery(
-                    keys.trust_bundle().epoch,
-                    vec![(error.to_string(), error.hint)],
-                )
-            })?;
-            if reached == DeliveryState::Active {
-                // The node has activated the bundle, and has closed the connections that relied on
-                // the dropped CA. Only peer messages that arrive from now on prove that it has
-                // reconnected.
-                let since = Instant::now();
-                let nodes = self.without_revoked(keys, self.nodes_not_left_out());
-                self.wait_connected(&self.strict_client(keys)?, node, &nodes, since)?;
-            }
+    fn drop_at(&self, keys: &ClusterKeys, node: &NodeSpec) -> Result<(), Failure> {
+        // If the node does not confirm that it uses the new bundle, it may have lost its peer
+        // connections. Abort the rotation before a second node can be disconnected.
+        let reached = self
+            .deliver_to(keys, node, None, false)
+            .map_err(|error| incomplete_delivery(keys, [error.into()]))?;
+        if reached == DeliveryState::Active {
+            // The node has activated the bundle, and has closed the connections that relied on the
+            // dropped CA. Only peer messages that arrive from now on prove that it has reconnected.
+            let since = Instant::now();
+            let nodes = self.without_revoked(keys, self.nodes_not_left_out());
+            self.wait_connected(&self.strict_client(keys)?, node, &nodes, since)?;
         }
         Ok(())
     }

@@ -154,6 +154,25 @@ fn a_killed_upgrade_is_resumed_and_rolled_back() {
     println!("an upgrade was killed at {kills} of its steps");
 }
 
+/// Release 0.6.0 wrote the stored journal. It had restarted node1, and was killed at node3.
+#[test]
+fn a_killed_restart_of_release_0_6_is_resumed() {
+    const JOURNAL: &str =
+        include_str!("../../library/release_0_6/keys/runs/20270105T135521.203133Z.jsonl");
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    let ctl = Controller::new(&cluster);
+    let pid = cluster.pid("node1");
+    // The copy replaces the deployment's journal, so it is the newest run whatever the date is.
+    fs::write(ctl.journals().pop().unwrap(), JOURNAL).unwrap();
+    let resumed = ctl.run(&["resume", "--yes", "-o", "json"]).expect(0);
+    let mut restarted: Vec<String> =
+        serde_json::from_value(resumed.json()["restarted"].clone()).unwrap();
+    restarted.sort();
+    assert_eq!(restarted, ["node2", "node3"]);
+    assert_eq!(cluster.pid("node1"), pid);
+}
+
 #[test]
 fn a_killed_restart_is_resumed_without_restarting_a_node_twice() {
     let _permit = permit::ordinary();

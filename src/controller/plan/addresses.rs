@@ -3,17 +3,24 @@
 use super::step::{Action, Plan, Step};
 use crate::desired::Topology;
 use crate::facts::found::Facts;
+use std::collections::BTreeSet;
 
 /// Inserts the steps before the first step that needs connected nodes.
 ///
 /// If a member moves, all nodes need the inventory's addresses. A node that accepts no inbound
-/// connections always needs them, because it must itself connect to a new member. These nodes get
-/// the addresses even if `plan` has been limited to other nodes.
-pub(super) fn add_address_steps(topology: &Topology, facts: &Facts, plan: &mut Plan) {
+/// connections always needs them, because it must itself connect to a new member. If the members
+/// change, these nodes get the addresses even if the plan is limited to `only` some other nodes.
+pub(super) fn add_address_steps(
+    topology: &Topology,
+    facts: &Facts,
+    only: Option<&BTreeSet<String>>,
+    plan: &mut Plan,
+) {
     let is_move = |step: &Step| matches!(step.action, Action::Move(_));
     let installs =
         |step: &Step| matches!(step.action, Action::Install { .. } | Action::GiveGenesis);
     let has_moves = plan.steps.iter().any(is_move);
+    let changes_members = plan.steps.iter().any(|step| step.action.changes_members());
     let mut send = Step::from(Action::SendAddresses);
     let mut restart = Step::from(Action::RestartToMove);
     for node in &topology.nodes {
@@ -23,7 +30,8 @@ pub(super) fn add_address_steps(topology: &Topology, facts: &Facts, plan: &mut P
         if !is_there && !own_steps().any(installs) {
             continue;
         }
-        if !found.has_addresses && (has_moves || node.dials_out()) {
+        let is_selected = changes_members || only.is_none_or(|only| only.contains(&node.name));
+        if is_selected && !found.has_addresses && (has_moves || node.dials_out()) {
             send.nodes.push(node.name.clone());
         }
         let must_restart = found.restarts_to_move() || found.needs_restart();
@@ -51,7 +59,7 @@ mod tests {
         });
         let planned = |steps: &[Step]| {
             let mut plan = Plan { steps: steps.to_vec(), ..Plan::default() };
-            add_address_steps(&three_nodes(), &facts, &mut plan);
+            add_address_steps(&three_nodes(), &facts, None, &mut plan);
             plan.steps
         };
         assert_eq!(planned(&[]), []);

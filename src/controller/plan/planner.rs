@@ -41,7 +41,7 @@ pub fn plan(desired: &Desired, facts: &Facts, only: Option<&BTreeSet<String>>) -
     plan.settings = changed_settings(&plan.steps, facts);
     let mut plan = plan.limited(only);
     if plan.fatal_blocker().is_none() {
-        add_address_steps(&desired.topology, facts, &mut plan);
+        add_address_steps(&desired.topology, facts, only, &mut plan);
     }
     plan
 }

@@ -301,7 +301,10 @@ impl fmt::Display for Step {
             Action::SetAccess(_) => write!(f, "{nodes}: set who may do what"),
             Action::GiveGenesis => write!(f, "{nodes}: install the cluster's identity"),
             Action::SendAddresses => write!(f, "send the addresses of all nodes to {nodes}"),
-            Action::RestartToMove => write!(f, "if the next steps need it, restart {nodes} now"),
+            Action::RestartToMove => write!(
+                f,
+                "{nodes}: restart early, only without a quorum or before a version change"
+            ),
             Action::Start => write!(f, "{nodes}: start"),
             Action::Reload => write!(f, "{nodes}: load the installed keys"),
             Action::ReloadSettings => write!(f, "{nodes}: reload settings"),

@@ -120,12 +120,13 @@ pub fn apply(
     }
     // Ask for passphrases now, so that the hosts do not stay locked while the operator types.
     issuer.prepare_to_deploy(cluster, plan)?;
-    let exclusive = match first.map(Step::of_sidecar) {
-        None => None,
-        Some(None) => Some(ClusterLock::of_all(cluster, what)?),
-        // The first step is a sidecar step. Such steps always come last, so the plan changes only
-        // sidecars. Lock the nodes' hosts anyway, because sidecars have no locks of their own.
-        Some(Some(_)) => Some(ClusterLock::of_installed(cluster, what, false)?),
+    let exclusive = if plan.steps.iter().any(changes_nodes) {
+        Some(ClusterLock::of_all(cluster, what)?)
+    } else if first.is_some() {
+        // Lock the nodes' hosts anyway, because sidecars have no locks of their own.
+        Some(ClusterLock::of_installed(cluster, what, false)?)
+    } else {
+        None
     };
     let state = cluster.state()?;
     if state != facts.state {
@@ -149,6 +150,12 @@ pub fn apply(
     let blockers = plan.blockers.iter().map(Blocker::to_failure);
     let failures = ended.into_iter().chain(blockers).chain(deployer.failed.into_values());
     merge_failures(failures.chain(deployer.faults).collect()).map_or(path, Err)
+}
+
+/// Returns whether a step needs the locks of all hosts. The other steps must also work while a
+/// node's disk is full, because they may withdraw a sidecar's access.
+fn changes_nodes(step: &Step) -> bool {
+    step.of_sidecar().is_none() && step.action != Action::SendAddresses
 }
 
 /// Splits `steps` before the first step that satisfies `is_first`.
@@ -179,13 +186,15 @@ impl<'a> Deployer<'a> {
         let (uploads, rest) = split_before(steps, |step| step.action != Action::SendProgram);
         let (of_nodes, of_sidecars) = split_before(rest, |step| step.of_sidecar().is_some());
         self.execute_steps(uploads, on_step)?;
-        let changes_nodes = of_nodes.iter().any(|step| self.without_failed(step).is_some());
-        if changes_nodes && let Some(exclusive) = exclusive {
+        let remaining = Vec::from_iter(of_nodes.iter().filter_map(|it| self.without_failed(it)));
+        if remaining.iter().any(changes_nodes)
+            && let Some(exclusive) = exclusive
+        {
             // Now that the `paxos` binary has been sent, lock the new hosts too. A host cannot be
             // locked without that binary.
             exclusive.extend()?;
         }
-        if changes_nodes || !of_sidecars.is_empty() {
+        if !remaining.is_empty() || !of_sidecars.is_empty() {
             self.check_plan(steps)?;
         }
         let (installations, later) = split_before(of_nodes, |step| step.action.needs_links());
@@ -218,6 +227,10 @@ impl<'a> Deployer<'a> {
 
     /// Returns the step without the nodes that have failed, unless nothing is left of it.
     fn without_failed(&self, step: &Step) -> Option<Step> {
+        // A node that has failed may still run, and must then find the other members.
+        if step.action == Action::SendAddresses {
+            return Some(step.clone());
+        }
         step.without(&Vec::from_iter(self.failed.keys()))
     }
 

@@ -108,6 +108,14 @@ impl<'a> Service<'a> {
         }
     }
 
+    /// Returns the directory that a new binary is copied to.
+    pub(crate) fn upload_directory(self) -> PathBuf {
+        match self {
+            Service::Node(node) => node.directory.clone(),
+            Service::Sidecar(sidecar) => sidecar.program_directory(),
+        }
+    }
+
     /// Opens [`Service::directory`], whose contents are untrusted.
     pub(crate) fn open(self) -> io::Result<Confined> {
         match self {

@@ -166,7 +166,7 @@ pub(crate) fn receive_executable(
     watched: &Watched,
 ) -> Result<(), HostError> {
     check_not_noexec(service, "install the binary")?;
-    context(service, "create its directory", private_directory(&service.directory()))?;
+    context(service, "create its directory", private_directory(&service.upload_directory()))?;
     let target = service.executable();
     let name = service.name();
     let copied = executable::copy(source, &target, |sent, total| watched.sent(&name, sent, total));
@@ -189,7 +189,7 @@ pub(super) fn check_not_noexec(service: Service<'_>, what: &str) -> Result<(), H
         Service::Node(_) => return Ok(()),
         Service::Sidecar(_) => "paxos_sidecar_dir",
     };
-    let directory = service.directory();
+    let directory = service.upload_directory();
     let existing = directory.ancestors().find(|path| path.is_dir());
     let Some(reason) = existing.and_then(mount::noexec) else { return Ok(()) };
     let name = service.name();

@@ -70,7 +70,9 @@ pub(crate) fn halt(service: Service<'_>, how: Halt) -> Result<Halted, HostError>
     // If systemd is stopping the service, this process need not send a signal itself. A unit may be
     // active without a process, and a process that was started without systemd has no active unit.
     let is_stopping = match (how, under_systemd(service)) {
-        (Halt::Gently, Some((systemd, unit))) => {
+        (Halt::Gently, Some((systemd, unit)))
+            if context(service, "stop it", systemd.is_ours(&unit))? =>
+        {
             unit_context(service, &unit, "stop it", systemd.begin_stop(&unit.name))?
         }
         _ => false,

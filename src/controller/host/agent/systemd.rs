@@ -102,6 +102,17 @@ impl Systemd {
         read_ours(&self.units.join(&unit.file))
     }
 
+    /// Returns whether `paxos-ctl` manages the unit. The name of a sidecar's unit may instead refer
+    /// to a template that the operator wrote.
+    pub(crate) fn is_ours(&self, unit: &Unit) -> io::Result<bool> {
+        Ok(unit.link.is_some() || self.unit_text(unit)?.is_some())
+    }
+
+    /// Stops the unit, and fails if that takes too long.
+    pub(crate) fn stop(&self, unit: &Unit) -> io::Result<()> {
+        self.stop_and_wait(&unit.name).map(drop)
+    }
+
     /// Keeps the unit from starting at boot, until it is started again.
     pub(crate) fn disable(&self, unit: &Unit) -> io::Result<()> {
         self.run(&["disable", "--quiet", &unit.name]).map(drop)
@@ -166,8 +177,9 @@ impl Systemd {
     /// the unit template, which all clusters share.
     pub(crate) fn remove(&self, unit: &Unit) -> io::Result<()> {
         let name = &unit.name;
-        // Fail before stopping a unit that `paxos-ctl` did not write.
-        let has_file = self.unit_text(unit)?.is_some();
+        if !self.is_ours(unit)? {
+            return Ok(());
+        }
         let state = self.stop_and_wait(name)?;
         if state.enabled {
             self.disable(unit)?;
@@ -175,8 +187,7 @@ impl Systemd {
         if state.active == "failed" {
             self.run(&["reset-failed", name])?;
         }
-        if has_file {
-            fs::remove_file(self.units.join(&unit.file))?;
+        if remove_ours(&self.units.join(&unit.file))? {
             // The directory may still contain the operator's own drop-ins.
             let _not_empty = fs::remove_dir(self.units.join(format!("{name}.d")));
             self.run(&["daemon-reload"])?;

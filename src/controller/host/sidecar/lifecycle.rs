@@ -147,6 +147,12 @@ pub(super) fn read_settings(paths: &SidecarPaths) -> io::Result<SidecarState> {
 
 /// Stops the sidecar gracefully, and kills it if that takes too long.
 pub(super) fn stop_process(paths: &SidecarPaths) -> Result<(), HostError> {
+    // Wait for systemd, which may first have to stop the applications that depend on the sidecar.
+    if let Some((systemd, unit)) = under_systemd(paths.into())
+        && context(paths, "stop it", systemd.is_ours(&unit))?
+    {
+        context(paths, "stop it", systemd.stop(&unit))?;
+    }
     service::halt(paths.into(), Halt::Gently)?;
     service::kill(paths.into())
 }
@@ -156,7 +162,7 @@ pub(super) fn stop_process(paths: &SidecarPaths) -> Result<(), HostError> {
 pub(super) fn stop(paths: &SidecarPaths) -> Result<(), HostError> {
     let mut disabled = Ok(());
     if let Some((systemd, unit)) = under_systemd(paths.into())
-        && context(paths, "stop it", systemd.unit_text(&unit))?.is_some()
+        && context(paths, "stop it", systemd.is_ours(&unit))?
     {
         disabled = context(paths, "stop it", systemd.disable(&unit));
     }

@@ -13,7 +13,7 @@
 #   docker build -t paxos-ctl:0.6.0 --target controller .
 ARG PROGRAM=build
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 # "cargo rustc" links only this program statically; procedural macros cannot be.
@@ -29,7 +29,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     strip -o /paxos-ctl target/dist/paxos-ctl
 
 # It compiles nothing, so it also serves a program that was built elsewhere from these sources.
-FROM rust:1.95-slim-bookworm AS notices
+FROM rust:1.100-slim-bookworm AS notices
 RUN apt-get update && apt-get install --yes --no-install-recommends python3
 WORKDIR /src
 COPY . .

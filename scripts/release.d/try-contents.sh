@@ -15,7 +15,7 @@ require_files() {
 check_notices() {
     local text notices=share/doc/paxos-ssh/THIRD-PARTY-NOTICES
     local texts=('Component: russh ' 'Component: tokio ' 'Component: Rust standard library'
-        '--- aws-lc/LICENSE' '--- c_src/mimalloc/')
+        '--- aws-lc/LICENSE' '--- mimalloc/LICENSE')
     require_files "$1" share/doc/paxos-ssh/LICENSE $notices
     # A binary without an INTERP header (a dynamic loader) is static.
     if [[ $(readelf --program-headers "$1/bin/paxos") != *INTERP* ]]; then

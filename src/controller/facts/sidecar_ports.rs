@@ -1,5 +1,6 @@
 //! The settings that control access to the ports on which a sidecar serves the etcd API.
 
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_server::etcd::ports::Listen;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -24,8 +25,8 @@ impl PortSettings {
     /// keeps its ports open after a manual edit breaks the file, so `status` and `plan` should
     /// still show those ports.
     pub(crate) fn parse(settings: &str) -> PortSettings {
-        serde_saphyr::from_str(settings).unwrap_or_else(|_| {
-            let parse_line = |line| serde_saphyr::from_str::<BTreeMap<String, String>>(line).ok();
+        yaml::deserialize(settings).unwrap_or_else(|_| {
+            let parse_line = |line| yaml::deserialize::<BTreeMap<String, String>>(line).ok();
             let entries: serde_json::Value =
                 settings.lines().filter_map(parse_line).flatten().collect();
             serde_json::from_value(entries).unwrap_or_default()

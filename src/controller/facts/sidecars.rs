@@ -14,6 +14,7 @@ use crate::keys::ClusterKeys;
 use crate::keys::files::{list, make_directory};
 use paxos_ssh_core::paxos::members::change::is_node_name;
 use paxos_ssh_interface::command::show::access::{AccessReport, SIDECAR_PREFIX};
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::transport::pki::certify;
 use paxos_ssh_interface::transport::pki::identity::is_person_name;
 use paxos_ssh_interface::wire::error::{Code, Failure};
@@ -70,7 +71,7 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
             continue;
         }
         let text = fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
-        let record: Record = serde_saphyr::from_str(&text).map_err(|e| unusable(&path, &e))?;
+        let record: Record = yaml::deserialize(&text).map_err(|e| unusable(&path, &e))?;
         let SidecarPaths { name, cluster: of, .. } = &record.paths;
         if *of != cluster.topology.cluster || !is_node_name(name) {
             return Err(unusable(&path, &"it does not belong to this cluster"));
@@ -250,7 +251,7 @@ mod tests {
                         supervised: false\nowner: |\n  host app1 of cluster 1\ndelivered: ab\n";
         let of_0_4_0 = format!("{of_0_3_0}has_copies: true\n");
         for (text, has_copies) in [(of_0_3_0, None), (of_0_4_0.as_str(), Some(true))] {
-            let record: Record = serde_saphyr::from_str(text).unwrap();
+            let record: Record = yaml::deserialize(text).unwrap();
             assert_eq!((record.paths.name.as_str(), record.has_copies), ("app1", has_copies));
         }
     }

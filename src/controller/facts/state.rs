@@ -23,6 +23,7 @@ use paxos_ssh_core::paxos::members::change::RoleSet;
 use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use paxos_ssh_interface::advice::Advise;
 use paxos_ssh_interface::command::show::report::{MemberReport, StatusReport};
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::transport::pki::certify;
 use paxos_ssh_interface::wire::build::is_too_old;
 use paxos_ssh_interface::wire::error::{Code, Failure};
@@ -271,7 +272,7 @@ impl ClusterState {
         let Some(text) = text.map_err(|error| failed(error.to_string()))? else { return Ok(None) };
         let malformed = |reason: String| StateError::Malformed { path: path.clone(), reason };
         let mut state: ClusterState =
-            serde_saphyr::from_str(&text).map_err(|error| malformed(error.to_string()))?;
+            yaml::deserialize(&text).map_err(|error| malformed(error.to_string()))?;
         if state.version != STATE_VERSION {
             return Err(malformed(format!(
                 "its version is {}, not {STATE_VERSION}",

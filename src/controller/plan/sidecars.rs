@@ -13,6 +13,7 @@ use crate::facts::sidecar_ports::PortSettings;
 use crate::host::sidecar::call::SidecarState;
 use crate::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::host::sidecar::paths::TOKEN;
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::transport::pki::rights::Rights;
 use paxos_ssh_interface::wire::build::SERVING_VERSION;
 use paxos_ssh_interface::wire::error::{Code, Failure};
@@ -190,7 +191,7 @@ fn token_note(one: &SidecarFacts, settings: &str) -> Option<String> {
 }
 
 fn parse(users: &Option<String>) -> BTreeMap<String, Map<String, Value>> {
-    users.as_ref().and_then(|text| serde_saphyr::from_str(text).ok()).unwrap_or_default()
+    users.as_ref().and_then(|text| yaml::deserialize(text).ok()).unwrap_or_default()
 }
 
 /// Returns the `installed` list of etcd users, reduced to the users that are also in the

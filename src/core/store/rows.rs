@@ -67,7 +67,7 @@ const OUTCOME_BYTES: usize = 1 + 8;
 
 /// A buffer for a row or key that contains the name of a *principal*: the node or user that owns a
 /// session. Typical names fit without a heap allocation.
-pub(super) type NameBuffer = SmallVec<[u8; 96]>;
+pub(super) type NameBuffer = SmallVec<u8, 96>;
 
 const DAMAGED: &str = "the engine returned a row that the store did not write";
 
@@ -298,9 +298,9 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn encode(&self, principal: &str) -> NameBuffer {
-        let mut row = NameBuffer::from_slice(&pair(self.expires.0, self.acknowledged_below));
-        row.extend_from_slice(&self.nonce.to_be_bytes());
-        row.extend_from_slice(principal.as_bytes());
+        let mut row = NameBuffer::from(&pair(self.expires.0, self.acknowledged_below));
+        row.extend_from_slice_copy(&self.nonce.to_be_bytes());
+        row.extend_from_slice_copy(principal.as_bytes());
         row
     }
 
@@ -347,8 +347,8 @@ pub(super) fn decode_pair(key: &[u8]) -> (u64, u64) {
 
 #[inline]
 pub(super) fn nonce_key(nonce: u128, principal: impl AsRef<[u8]>) -> NameBuffer {
-    let mut key = NameBuffer::from_slice(&nonce.to_be_bytes());
-    key.extend_from_slice(principal.as_ref());
+    let mut key = NameBuffer::from(&nonce.to_be_bytes());
+    key.extend_from_slice_copy(principal.as_ref());
     key
 }
 

@@ -6,6 +6,7 @@
 
 use super::encoding::TextError;
 use super::yaml_slips;
+use serde::de::DeserializeOwned;
 use serde_saphyr::granit_parser::{self, Event, Parser, ScalarStyle, Tag};
 use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
@@ -24,6 +25,13 @@ const TEXT_BYTES_MAX: usize = 4 * FILE_BYTES_MAX as usize;
 /// The maximum nesting depth, which bounds the stack use of code that walks the tree. Each nested
 /// inventory group takes two levels, so groups can be nested thirty deep.
 pub const DEPTH_MAX: usize = 64;
+
+/// Deserialises a document whose errors need no line numbers. A quoted number or boolean is accepted
+/// where one is expected, because tools that rewrite YAML often add quotes.
+pub fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
+    let options = serde_saphyr::options! { coerce_quoted_scalars: true };
+    serde_saphyr::from_str_with_options(text, options)
+}
 
 /// A YAML value and the line on which it starts.
 #[derive(Debug, Clone, PartialEq)]
@@ -222,25 +230,25 @@ struct Composer {
 impl Composer {
     fn handle_event(&mut self, event: Event<'_>, line: u64) -> Result<(), YamlFault> {
         match event {
-            Event::DocumentStart(..) if self.root.is_some() => {
+            Event::DocumentStart { .. } if self.root.is_some() => {
                 let reason = "a second document begins here (---); only one is allowed per file";
                 Err(YamlFault::Syntax(reason.to_owned()))
             }
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 self.count(1, text.len())?;
-                let is_merge = text == "<<" && style == ScalarStyle::Plain;
+                let is_merge = text == "<<" && matches!(style, ScalarStyle::Plain { .. });
                 let value = scalar(text.into_owned(), style, tag.as_deref());
                 self.add(Node { line, value }, is_merge, anchor)
             }
-            Event::SequenceStart(_, anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.begin(line, anchor, Content::List(Vec::new()))
             }
-            Event::MappingStart(_, anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 let content = Content::Map { entries: Vec::new(), merged: None, key: None };
                 self.begin(line, anchor, content)
             }
-            Event::SequenceEnd | Event::MappingEnd => self.end(),
-            Event::Alias(anchor) => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.end(),
+            Event::Alias { anchor_id: anchor, .. } => {
                 let Some(&(_, extent)) = self.anchors.get(&anchor) else {
                     let reason = "an alias refers to the value that contains it";
                     return Err(YamlFault::Syntax(reason.to_owned()));
@@ -330,7 +338,7 @@ fn check_depth(depth: usize) -> Result<(), YamlFault> {
 
 fn scalar(text: String, style: ScalarStyle, tag: Option<&Tag>) -> Value {
     let is = |name: &str| tag.is_some_and(|tag| tag.original() == name);
-    let is_text = style != ScalarStyle::Plain || is("!!str") || is("!");
+    let is_text = !matches!(style, ScalarStyle::Plain { .. }) || is("!!str") || is("!");
     let form = match is_text {
         _ if is("!vault") || is("!vault-encrypted") => Form::Vault,
         true => Form::Quoted,

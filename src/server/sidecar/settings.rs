@@ -8,6 +8,7 @@ use crate::api::socket::Access;
 use paxos_ssh_client::TIMEOUT_MAX;
 use paxos_ssh_interface::command::words::grammar;
 use paxos_ssh_interface::command::words::request::parse_timeout;
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::files::{encoding, home_path};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
@@ -226,7 +227,7 @@ impl Values {
         let values: BTreeMap<String, String> = if text.trim().is_empty() {
             BTreeMap::new()
         } else {
-            serde_saphyr::from_str(&text).map_err(|error| unusable(&error))?
+            yaml::deserialize(&text).map_err(|error| unusable(&error))?
         };
         for (key, text) in values {
             self.set(&key, text, format!("{key} in {}", path.display()))?;

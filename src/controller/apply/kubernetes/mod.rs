@@ -13,6 +13,7 @@ pub mod workload;
 
 use crate::desired::tuning::put;
 use crate::desired::{NodeSpec, Topology};
+use paxos_ssh_interface::files::yaml;
 pub use secret::ApplicationSecret;
 pub use secret::secret_for;
 use serde_json::{Map, Value, json};
@@ -87,7 +88,7 @@ pub fn yaml(objects: &[Value]) -> Result<String, String> {
 }
 
 fn parsed(text: &str) -> Value {
-    serde_saphyr::from_str(text).expect("the built-in base manifest is valid YAML")
+    yaml::deserialize(text).expect("the built-in base manifest is valid YAML")
 }
 
 /// Recursively replaces the template's values with the workload's values.

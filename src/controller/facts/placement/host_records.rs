@@ -9,6 +9,7 @@ use crate::facts::cluster::Cluster;
 use crate::host::connection::Connection;
 use crate::host::error::HostError;
 use crate::host::{HostState, NodePaths};
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::transport::pki::certify;
 use serde::{Deserialize, Serialize};
 use std::fs;
@@ -71,7 +72,7 @@ fn record(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bo
 /// Returns the recorded location of a node's last deployment, if there is a record.
 pub(crate) fn recorded_paths(cluster: &Cluster, node: &str) -> Option<NodePaths> {
     let text = fs::read_to_string(record_path(cluster, node)).ok();
-    let record = text.and_then(|text| serde_saphyr::from_str::<HostRecord>(&text).ok());
+    let record = text.and_then(|text| yaml::deserialize::<HostRecord>(&text).ok());
     if let Some(record) = record {
         return Some(record.into_paths());
     }
@@ -123,7 +124,7 @@ mod tests {
         let path = folder.path().join(RECORD_FILE);
         record(&node, &path, || true);
         let text = fs::read_to_string(path).unwrap();
-        let record: HostRecord = serde_saphyr::from_str(&text).unwrap();
+        let record: HostRecord = yaml::deserialize(&text).unwrap();
         assert_eq!(record.into_paths(), NodePaths::of(&node), "{text}");
     }
 }

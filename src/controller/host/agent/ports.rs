@@ -8,6 +8,7 @@
 use crate::host::found::{OtherNode, PortHolder};
 use crate::host::process;
 use crate::host::system::user_name;
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::transport::pki::no_follow;
 use procfs_core::net::{TcpNetEntries, TcpState};
 use procfs_core::{ExplicitSystemInfo, FromReadSI};
@@ -143,7 +144,7 @@ impl SettingsOwner {
     /// Reads the node's identity from the contents of a settings file. Returns `None` if they are
     /// missing or invalid.
     pub fn of(settings: Option<&[u8]>) -> Option<SettingsOwner> {
-        serde_saphyr::from_str(std::str::from_utf8(settings?).ok()?).ok()
+        yaml::deserialize(std::str::from_utf8(settings?).ok()?).ok()
     }
 
     /// Returns the node name in `settings` if it differs from `node`.

@@ -10,6 +10,7 @@ use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
 use crate::keys::ClusterKeys;
 use crate::plan::blocker::{Blocker, blocker};
+use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::transport::pki::certify::PublicKey;
 
 /// Checks that the node can listen on its port. `refused` is the error, if any, from starting a
@@ -84,7 +85,7 @@ fn foreign_owner(node: &NodeSpec, found: &HostState, known: KnownCluster<'_>) ->
         std::str::from_utf8(bytes).ok()
     };
     // Ignore a settings file that cannot be parsed, because a deployment overwrites it.
-    let named = text(0).and_then(|text| serde_saphyr::from_str::<SettingsOwner>(text).ok());
+    let named = text(0).and_then(|text| yaml::deserialize::<SettingsOwner>(text).ok());
     if let Some(SettingsOwner { cluster, node: other, id, .. }) = named
         && (cluster != known.cluster || other != node.name || id != node.id.0)
     {

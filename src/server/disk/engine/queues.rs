@@ -13,7 +13,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// A key or a value. The keys and values of outcomes are short enough to be stored inline.
-pub(super) type InlineBytes = SmallVec<[u8; 23]>;
+pub(super) type InlineBytes = SmallVec<u8, 23>;
 
 type Ring = VecDeque<(InlineBytes, InlineBytes)>;
 
@@ -74,11 +74,11 @@ impl Queues {
     /// Inserts a row, and returns the previous value.
     pub(super) fn insert(&mut self, key: &[u8], value: &[u8]) -> Option<InlineBytes> {
         let ring = Arc::make_mut(Arc::make_mut(&mut self.0).entry(ring_of(key)).or_default());
-        let value = InlineBytes::from_slice(value);
+        let value = InlineBytes::from(value);
         match search(ring, key) {
             Ok(at) => Some(std::mem::replace(&mut ring[at].1, value)),
             Err(at) => {
-                let row = (InlineBytes::from_slice(key), value);
+                let row = (InlineBytes::from(key), value);
                 if at == ring.len() {
                     ring.push_back(row);
                 } else {
@@ -149,7 +149,7 @@ mod tests {
             if step % 5 < 2 {
                 assert_eq!(queues.remove(&changed), model.remove(&changed));
             } else {
-                let value = InlineBytes::from_slice(&step.to_be_bytes());
+                let value = InlineBytes::from(&step.to_be_bytes());
                 let replaced = queues.insert(&changed, &value);
                 assert_eq!(replaced, model.insert(changed, value));
             }

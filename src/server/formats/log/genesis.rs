@@ -9,6 +9,7 @@ use super::members::{self, MemberText};
 use paxos_ssh_core::paxos::ballot::{Slot, VoterGeneration};
 use paxos_ssh_core::paxos::configuration::{ConfigurationNumber, Genesis};
 use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::files::yaml;
 use serde::{Deserialize, Serialize};
 
 /// The format version. There is only one so far.
@@ -118,7 +119,7 @@ pub fn encode_genesis(file: &GenesisFile, revision: Option<u64>) -> Result<Strin
 /// Fails if the text is not YAML in the expected format, or if the configuration is invalid.
 pub fn decode_genesis(text: &str) -> Result<(GenesisFile, Option<u64>), GenesisError> {
     let text: GenesisText =
-        serde_saphyr::from_str(text).map_err(|error| GenesisError(error.to_string()))?;
+        yaml::deserialize(text).map_err(|error| GenesisError(error.to_string()))?;
     if text.version != GENESIS_VERSION {
         let found = text.version;
         return Err(GenesisError(format!("unsupported version {found} (expected 1)")));

@@ -14,6 +14,7 @@ use paxos_ssh_core::paxos::members::unsafe_recovery::UnsafeRecovery;
 use paxos_ssh_core::paxos::message::Vote;
 use paxos_ssh_core::paxos::record::Record;
 use paxos_ssh_interface::advice::Advise;
+use paxos_ssh_interface::files::yaml;
 use serde::{Deserialize, Serialize};
 
 /// The file's name in the data directory.
@@ -81,7 +82,7 @@ pub fn encode_recovery(recovery: &UnsafeRecovery<Bytes>) -> Result<String, Recov
 /// Fails if the text is not YAML in the expected format, or has an invalid configuration or vote.
 pub fn decode_recovery(text: &str) -> Result<UnsafeRecovery<Bytes>, RecoveryFileError> {
     let text: RecoveryText =
-        serde_saphyr::from_str(text).map_err(|error| RecoveryFileError(error.to_string()))?;
+        yaml::deserialize(text).map_err(|error| RecoveryFileError(error.to_string()))?;
     if text.version != RECOVERY_VERSION {
         let found = text.version;
         return Err(RecoveryFileError(format!("unsupported version {found} (expected 1)")));

@@ -217,8 +217,8 @@ impl Source {
     /// The index of the bracket that closes the one at `open`, or of the last token.
     pub fn closing_bracket(&self, open: usize) -> usize {
         let mut depth = 0usize;
-        for i in open..self.tokens.len() {
-            match self.tokens[i].text.as_str() {
+        for (i, token) in self.tokens.iter().enumerate().skip(open) {
+            match token.text.as_str() {
                 "(" | "[" | "{" => depth += 1,
                 ")" | "]" | "}" => {
                     depth -= 1;

@@ -17,7 +17,6 @@ use paxos_ssh_interface::recipes::lease::own_note;
 use paxos_ssh_interface::recipes::register::Registrar;
 use paxos_ssh_interface::wire::error::Failure;
 use rustix::process::{Signal, kill_process_group};
-use std::convert::Infallible;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
@@ -159,8 +158,8 @@ async fn keep(
     plan: &RegisterPlan,
     reaper: &Reaper,
     registrar: &mut Registrar,
-) -> Infallible {
-    let Some(wanted) = &plan.check else { return registrar.keep(cluster).await };
+) -> ! {
+    let Some(wanted) = &plan.check else { registrar.keep(cluster).await };
     let mut result = check(reaper, wanted).await;
     let next = async || {
         sleep(wanted.1).await;

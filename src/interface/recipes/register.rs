@@ -14,7 +14,6 @@ use super::{KvClient, is_transient, pause, txn};
 use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,10 +102,7 @@ impl Registrar {
         Ok(result?.revision)
     }
 
-    async fn put_after_each_change(
-        &mut self,
-        cluster: &dyn KvClient,
-    ) -> Result<Infallible, Failure> {
+    async fn put_after_each_change(&mut self, cluster: &dyn KvClient) -> Result<!, Failure> {
         let mut changes = WatchCursor::new(KeyRange::Key(self.key.clone()), false);
         loop {
             let revision = self.put(cluster).await?;
@@ -117,7 +113,7 @@ impl Registrar {
     }
 
     /// Keeps the key present, retrying after every failure. Cancel safe.
-    pub async fn keep(&mut self, cluster: &dyn KvClient) -> Infallible {
+    pub async fn keep(&mut self, cluster: &dyn KvClient) -> ! {
         loop {
             let failure = match self.lease(cluster).await {
                 Err(failure) => failure,

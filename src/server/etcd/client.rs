@@ -12,7 +12,6 @@ use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http1;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -39,7 +38,7 @@ const PAGE_BYTES_MAX: usize = 64 << 20;
 
 const DEFAULT_PORT: u16 = 2379;
 
-type Body = StreamBody<BoxStream<'static, Result<Frame<Bytes>, Infallible>>>;
+type Body = StreamBody<BoxStream<'static, Result<Frame<Bytes>, !>>>;
 
 /// The PEM files that correspond to etcdctl's `--cacert`, `--cert` and `--key`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -75,7 +75,7 @@ impl Pool {
         // The common part is three quarters of the limit.
         let open = self.limit - self.limit.div_ceil(4);
         let add = |used: usize| Some(used + amount).filter(|sum| *sum <= open);
-        self.common.fetch_update(SeqCst, SeqCst, add).ok()?;
+        self.common.try_update(SeqCst, SeqCst, add).ok()?;
         Some(Permit { pool: Arc::clone(self), amount, tenant: None })
     }
 

@@ -121,7 +121,7 @@ impl Deployer<'_> {
             if sidecar.wanted.iter().any(|host| host.directory == sidecar.paths.directory) {
                 // Fill in whether the sidecar has copies of TLS or password files. Records of
                 // release 0.3.0 lack that field.
-                let known = Some(true).filter(|_| found.is_current && !found.copies.is_empty());
+                let known = (found.is_current && !found.copies.is_empty()).then_some(true);
                 sidecar.clone().save(self.cluster, self.issuer.keys(), |it| {
                     it.has_copies = known.or(it.has_copies)
                 })?;

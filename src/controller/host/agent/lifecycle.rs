@@ -14,7 +14,6 @@ use crate::host::wait::poll_until;
 use crate::host::{Layout, NodePaths, names, process, started, system, unit, unless_missing};
 use paxos_ssh_interface::files::home_path;
 use rustix::process::Signal;
-use std::convert::Infallible;
 use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -77,7 +76,7 @@ pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let ready = || {
         let there = identity.is_process(pid);
         let caught = process::catches_hangup(pid);
-        Ok::<_, Infallible>((caught || !there).then_some(caught))
+        Ok::<_, !>((caught || !there).then_some(caught))
     };
     match poll_until(HANGUP_TIMEOUT, HANGUP_POLL_INTERVAL, ready) {
         Ok(Some(true)) => {

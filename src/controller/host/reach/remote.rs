@@ -22,7 +22,6 @@ use crate::host::wait::poll_until;
 use crate::host::watch::Watched;
 use crate::host::{Halted, HostState, Layout, NodePaths, names, release};
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -305,7 +304,7 @@ impl RemoteHost {
         self.holders().remove(&paths.directory);
         // Wait only briefly for the connection, because another call may be hanging. It is safe to
         // give up, because the lock is released anyway when the connection closes.
-        let free = || Ok::<_, Infallible>(self.session.try_lock().ok());
+        let free = || Ok::<_, !>(self.session.try_lock().ok());
         if let Ok(Some(mut session)) = poll_until(RELEASE_TIMEOUT, RELEASE_POLL_INTERVAL, free) {
             Session::request(&mut session, call)?;
         }

@@ -365,7 +365,7 @@ impl Checks<'_> {
     /// Waits until a node reports a leader, and returns the leader's name.
     fn leader(&self) -> Option<String> {
         let names = self.proposers();
-        let poll = || Ok::<_, std::convert::Infallible>(leader(&self.statuses(&names)));
+        let poll = || Ok::<_, !>(leader(&self.statuses(&names)));
         poll_until(self.pace.leader, POLL_INTERVAL, poll).unwrap_or_default()
     }
 

@@ -11,7 +11,6 @@ use crate::api::node::Backend;
 use crate::network::server::session::Stdin;
 use crate::tenants::memory::Charge;
 use paxos_ssh_interface::command::words::request::LINE_BYTES_MAX;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// How many requests the reader starts before it yields to other tasks. The node's event loop may
@@ -106,7 +105,7 @@ fn lock<B>(input: &Mutex<Input<B>>) -> MutexGuard<'_, Input<B>> {
 
 /// Feeds standard input to the batch, and resumes reading after backpressure. Runs until the future
 /// is dropped.
-pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> Infallible {
+pub(super) async fn read<B: Backend>(batch: &Arc<Batch<B>>, stdin: Stdin) -> ! {
     let input = Input {
         batch: Arc::clone(batch),
         lines: Lines::new(batch.options.raw),

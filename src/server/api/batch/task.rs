@@ -17,7 +17,6 @@ use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::wire::client_request::{At, Request, Scan};
 use paxos_ssh_interface::wire::error::Failure;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 impl<B: Backend> Batch<B> {
@@ -26,7 +25,7 @@ impl<B: Backend> Batch<B> {
     /// This function also enforces the deadlines of the requests that were submitted directly to
     /// the node's event loop: an overdue request gets an error response. All of those requests
     /// share one timer.
-    pub(super) async fn run_deferred(&self) -> Infallible {
+    pub(super) async fn run_deferred(&self) -> ! {
         let mut running = FuturesUnordered::new();
         let mut timer = std::pin::pin!(tokio::time::sleep(GRACE));
         loop {

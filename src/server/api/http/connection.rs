@@ -14,7 +14,6 @@ use hyper::service::service_fn;
 use hyper::{Method, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use paxos_ssh_interface::log::debug;
-use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +121,7 @@ async fn must_close(state: &HttpConnection) -> Duration {
 async fn handle(
     state: &HttpConnection,
     request: hyper::Request<Incoming>,
-) -> Result<hyper::Response<Outgoing>, Infallible> {
+) -> Result<hyper::Response<Outgoing>, !> {
     let version = request.version();
     let busy = Arc::clone(&state.busy);
     let mut response = respond(state, request).await;

@@ -182,8 +182,8 @@ impl SegmentHeader {
 pub(super) fn fill_with_pattern(seed: u64, offset: u64, buffer: &mut [u8]) {
     assert!(offset.is_multiple_of(WORD_BYTES as u64) && buffer.len().is_multiple_of(WORD_BYTES));
     let mut at = offset;
-    for word in buffer.chunks_exact_mut(WORD_BYTES) {
-        word.copy_from_slice(&pattern(seed, at));
+    for word in buffer.as_chunks_mut::<WORD_BYTES>().0 {
+        *word = pattern(seed, at);
         at += WORD_BYTES as u64;
     }
 }
@@ -481,7 +481,7 @@ pub(super) fn classify_tail(seed: u64, offset: u64, tail: &[u8]) -> Tail {
 /// Returns whether `range` contains a valid block header. A stored value cannot imitate a header,
 /// because the checksum depends on the seed and the offset.
 pub(super) fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
-    let starts = range.chunks_exact(BLOCK_ALIGNMENT).enumerate();
+    let starts = range.as_chunks::<BLOCK_ALIGNMENT>().0.iter().enumerate();
     let mut headers = starts.filter_map(|(index, start)| {
         let header = start.first_chunk::<BLOCK_HEADER_BYTES>()?;
         // This function tries millions of offsets, so a 32-bit checksum may match by chance.
@@ -497,9 +497,9 @@ pub(super) fn has_block(seed: u64, offset: u64, range: &[u8]) -> bool {
 /// contains the pattern, or if the trailer's first bytes were written and the rest is still
 /// pattern.
 fn shows_pattern(seed: u64, offset: u64, block: &[u8]) -> bool {
-    let mut words = block.chunks_exact(WORD_BYTES).enumerate();
+    let mut words = block.as_chunks::<WORD_BYTES>().0.iter().enumerate();
     let whole_word =
-        words.any(|(index, word)| word == pattern(seed, offset + (index * WORD_BYTES) as u64));
+        words.any(|(index, word)| *word == pattern(seed, offset + (index * WORD_BYTES) as u64));
     let Some((_, found)) = block.split_last_chunk::<TRAILER_BYTES>() else {
         return whole_word;
     };

@@ -23,7 +23,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use paxos_ssh_interface::log::debug;
 use paxos_ssh_interface::transport::when_woken::when_woken;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -272,7 +271,7 @@ async fn handle(
     peer: Peer,
     connection: Arc<Connection>,
     request: Request<Incoming>,
-) -> Result<Response<ResponseBody>, Infallible> {
+) -> Result<Response<ResponseBody>, !> {
     let version = request.version();
     let is_http1 = version != Version::HTTP_2;
     if is_http1 {

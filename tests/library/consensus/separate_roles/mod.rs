@@ -122,11 +122,12 @@ impl<V: Value> Node<V> {
 
     /// Drains the node's sent messages and returns the round of the newest heartbeat.
     fn take_heartbeat_round(&mut self) -> u64 {
-        let rounds = self.take_sent().into_iter().filter_map(|(_, statement)| match statement {
-            Statement::Heartbeat { round, .. } => Some(round),
-            _ => None,
-        });
-        rounds.last().expect("the leader should have sent a heartbeat")
+        let mut rounds =
+            self.take_sent().into_iter().filter_map(|(_, statement)| match statement {
+                Statement::Heartbeat { round, .. } => Some(round),
+                _ => None,
+            });
+        rounds.next_back().expect("the leader should have sent a heartbeat")
     }
 }
 

@@ -35,9 +35,9 @@ jobs:
 
     # The checks fetch etcd from a Debian mirror, and create network namespaces and mounts as root.
     # The test clusters keep their data and programs in /dev/shm. scripts/instructions has baselines
-    # for exactly this compiler: the first release of the version that Cargo.toml names.
+    # for exactly this compiler.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --privileged --init --tmpfs /dev/shm:rw,exec,size=6g
 
     steps:
@@ -54,7 +54,7 @@ jobs:
       # For the checks of the dashboards and of HTTP clients.
       - uses: actions/setup-node@v7
         with:
-          node-version: 22
+          node-version: 26
 
       # As root it installs what the tests need, and fails if a test is skipped. The checkout
       # belongs to the runner's account, so git must be told to trust it.

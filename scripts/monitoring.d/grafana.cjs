@@ -4,9 +4,6 @@
 // When run as a program, as draw.py does, it reads lines of {"panel": PANEL, "value": NUMBER or
 // null} from standard input, and prints {"text": TEXT, "colour": "#RRGGBB"} for each.
 
-// The library expects a browser's `navigator`, which Node.js has only from version 21 on.
-globalThis.navigator ??= { language: "en", languages: ["en"] };
-
 const readline = require("node:readline");
 const data = require("@grafana/data");
 

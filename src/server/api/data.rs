@@ -10,6 +10,7 @@ use super::list;
 use super::node::Backend;
 use super::refusals::{RequestSummary, refused};
 use crate::node::state::events::RequestError;
+use crate::tenants::buffers::ConnectionBudget;
 use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_core::store::request::{Effect, Request, Response};
 use paxos_ssh_core::store::sessions::ClientSequence;
@@ -117,16 +118,22 @@ impl<B: Backend> Executor<B> {
         }
     }
 
-    /// Runs a request that [`Executor::start`] returned because it needs an async task.
+    /// Runs any request that has passed `admit`, and returns the response. A list is collected in
+    /// memory, which counts against `budget` if there is one.
     pub(super) async fn finish(
         &self,
         access: &Access,
         request: ClientRequest,
         deadline: Instant,
+        budget: Option<&ConnectionBudget>,
     ) -> Result<Response, Failure> {
         if let Some(scan) = request.request.properties().scan() {
-            let listing = list::open(self, access, scan.clone(), deadline).await?;
-            return listing.collect().await.map(Response::Listed);
+            // Box this large future, so that other requests do not pay for its size.
+            let listed = Box::pin(async {
+                let listing = list::open(self, access, scan.clone(), deadline).await?;
+                listing.collect(budget, None).await
+            });
+            return listed.await.map(|(page, _leases)| Response::Listed(page));
         }
         let mut response = self.wait_for(access, request, deadline).await?;
         if let Response::Lease(lease) = &mut response {
@@ -157,24 +164,7 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<Response, Failure> {
         self.admit(access, &request)?;
-        if needs_task(access, &request) {
-            return Box::pin(self.finish(access, request, deadline)).await;
-        }
-        self.wait_for(access, request, deadline).await
-    }
-
-    /// Like `request`, and also records the request in the metrics.
-    pub(super) async fn run_data(
-        &self,
-        access: &Access,
-        request: ClientRequest,
-        deadline: Instant,
-    ) -> Result<Response, Failure> {
-        let started = Instant::now();
-        let name = name(&request);
-        let result = self.request(access, request, deadline).await;
-        self.count(name, started, result.as_ref().err());
-        result
+        self.finish(access, request, deadline, None).await
     }
 }
 

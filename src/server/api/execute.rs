@@ -6,14 +6,13 @@ use super::executor::{Attempt, Executor, failure, with_deadline};
 use super::node::Backend;
 use super::protocol::{EventFormatter, EventReader};
 use super::recipes::RecipeClient;
-use super::{data, health, list, settings, snapshot, status};
+use super::{data, health, settings, snapshot, status};
 use crate::network::keyring::SignedBundle;
 use crate::node::observe::node_status::NodeStatus;
 use crate::node::observe::recorder::Recorded;
 use crate::node::state::events::RequestError;
 use crate::telemetry::metrics;
 use crate::tenants::activity::connected;
-use crate::tenants::buffers::ConnectionBudget;
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_core::paxos::members::change::MemberChange;
@@ -22,7 +21,7 @@ use paxos_ssh_core::store::leases::holders::Visibility;
 use paxos_ssh_core::store::operation::Operation;
 use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_core::store::range::Item;
-use paxos_ssh_core::store::request::{Record, Request, Response};
+use paxos_ssh_core::store::request::Record;
 use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
 use paxos_ssh_interface::command::show::answer::CommandResult;
 use paxos_ssh_interface::command::show::escape::printable;
@@ -40,8 +39,7 @@ use paxos_ssh_interface::wire::build::Build;
 use paxos_ssh_interface::wire::client_request::ClientRequest;
 use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use std::time::Instant;
 
 impl<B: Backend> Executor<B> {
     /// Runs a command that has a single response. The command must not be a batch, stream its
@@ -53,11 +51,9 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         match verb {
-            Verb::Data(DataCommand { client_request: call, raw, .. }) => {
-                let request = call.request.clone();
-                let timeout = deadline.saturating_duration_since(Instant::now());
-                let response = self.run_data(access, call, deadline).await?;
-                self.whole_result(access, request, response, raw, timeout).await
+            Verb::Data(command) => {
+                self.admit_counted(access, &command.client_request)?;
+                self.run_admitted(access, command, deadline).await
             }
             // A recipe is a command that takes several requests. These two have a single response:
             // `Take` acquires a lock, and `Show` lists its holder and waiters.
@@ -101,7 +97,8 @@ impl<B: Backend> Executor<B> {
             .inspect_err(|it| self.count(data::name(request), started, Some(it)))
     }
 
-    /// Runs a data request whose limits and permissions have already been checked.
+    /// Runs a data request whose limits and permissions have already been checked. If the
+    /// store leaves out a part of the response, fetches that part too.
     pub(super) async fn run_admitted(
         &self,
         access: &Access,
@@ -109,37 +106,16 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         let request = call.request.clone();
-        let writes = call.writes();
         let name = data::name(&call);
         let started = Instant::now();
-        let (sender, response) = oneshot::channel();
-        let result = match self.start(access, call, deadline, |done| _ = sender.send(done)) {
-            Some(call) => self.finish(access, *call, deadline).await,
-            None => {
-                let response =
-                    with_deadline(deadline, async { response.await.map_err(drop) }, || ());
-                response.await.unwrap_or_else(|()| Err(data::no_response(writes)))
-            }
-        };
+        let result = self.finish(access, call, deadline, None).await;
         self.count(name, started, result.as_ref().err());
-        let timeout = deadline.saturating_duration_since(started);
-        self.whole_result(access, request, result?, raw, timeout).await
-    }
-
-    /// Converts a response to a result, after fetching any part that the store has left out.
-    /// `timeout` applies to each further page.
-    async fn whole_result(
-        &self,
-        access: &Access,
-        request: Request,
-        mut response: Response,
-        raw: bool,
-        timeout: Duration,
-    ) -> Result<CommandResult, Failure> {
+        let mut response = result?;
         if remainder::is_partial(&request, &response) {
             // The wait is bounded, because each holder fetches a limited number of pages.
             let _permit = self.completions.acquire().await;
-            let node = RecipeClient::new(self, access, timeout);
+            let page_timeout = deadline.saturating_duration_since(started);
+            let node = RecipeClient::new(self, access, page_timeout);
             remainder::complete(&node, &request, &mut response, remainder::SERVED_BYTES_MAX)
                 .await?;
         }
@@ -157,20 +133,6 @@ impl<B: Backend> Executor<B> {
         let value = value.unwrap_or_default();
         let item = Item::new(key, value, revision, create_revision, version, Some(lease));
         Some(CommandResult::Item(Box::new(item)))
-    }
-
-    /// Runs a list request and collects the keys into a single response. The response counts
-    /// against `budget`, the memory budget of the client's connection.
-    pub(super) async fn run_list(
-        &self,
-        access: &Access,
-        request: &ClientRequest,
-        deadline: Instant,
-        budget: &ConnectionBudget,
-    ) -> Result<Response, Failure> {
-        let scan = request.request.properties().scan().expect("the request is a list").clone();
-        let listing = list::open(self, access, scan, deadline).await?;
-        listing.collect_for(budget, None).await.map(|(page, _)| Response::Listed(page))
     }
 
     async fn run_node_command(

@@ -13,6 +13,7 @@ use crate::formats::peer::store_call::{Found, LISTED_MAX};
 use crate::network::server::session::{Gone, Output};
 use crate::node::runtime::handle::{OldView, VIEW_REVOKED};
 use crate::tenants::buffers::ConnectionBudget;
+use crate::tenants::memory::Charge;
 use bytes::Bytes;
 use paxos_ssh_core::store::range::Detail;
 use paxos_ssh_core::store::request::{At, Consistency, Request, Response, Scan};
@@ -173,32 +174,30 @@ impl<B: Backend> Listing<'_, B> {
         Ok(Some((page, leases)))
     }
 
-    /// Collects the list into a single response, and sets `more` if it does not fit.
-    pub(super) async fn collect(self) -> Result<Page, Failure> {
-        self.collect_for(&ConnectionBudget::default(), None).await.map(|(page, _)| page)
-    }
-
-    /// Like `collect`, but counts the response's memory against `budget`. With `node`, also
-    /// returns the leases of the keys.
-    pub(super) async fn collect_for(
+    /// Collects the list into a single response, and sets `more` if it does not fit. The response's
+    /// memory counts against `budget`. With `node`, also returns the leases of the keys.
+    pub(super) async fn collect(
         mut self,
-        budget: &ConnectionBudget,
+        budget: Option<&ConnectionBudget>,
         node: Option<&dyn KvClient>,
     ) -> Result<(Page, KeyLeases), Failure> {
         let mut all_leases = KeyLeases::new();
         let mut result = Page { revision: self.revision, ..Page::default() };
         let mut bytes = 0;
-        let mut held = budget.hold(0);
+        let mut held = None;
         while let Some((page, leases)) = self.next_page_with(node).await? {
             all_leases.extend(leases);
             let keys = result.items.len() + page.len();
-            if keys * ITEM_BYTES + bytes > held.bytes().max(INLINE_RESPONSE_BYTES_MAX) {
+            let reserved = held.as_ref().map_or(0, Charge::bytes);
+            if let Some(budget) = budget
+                && keys * ITEM_BYTES + bytes > reserved.max(INLINE_RESPONSE_BYTES_MAX)
+            {
                 // Most lists are short and need no reservation. For a long list, first reserve the
                 // size limit of a response. If that is outgrown, add the per-key overhead of a full
                 // response, whose number of keys is extrapolated from the keys so far.
                 let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(RESPONSE_KEYS_MAX);
-                let rest = if held.bytes() == 0 { 0 } else { keys * ITEM_BYTES };
-                held = budget.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * held.bytes())).await;
+                let rest = if held.is_none() { 0 } else { keys * ITEM_BYTES };
+                held = Some(budget.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * reserved)).await);
             }
             for record in page {
                 bytes += record.key.len() + record.value.as_ref().map_or(0, Bytes::len);

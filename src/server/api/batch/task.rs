@@ -118,7 +118,7 @@ impl<B: Backend> Batch<B> {
         let scan = args.listing().expect("the request is a list").clone();
         let node = RecipeClient::new(executor, &self.access, timeout);
         let listed = match list::open(executor, &self.access, scan, started + timeout).await {
-            Ok(listing) => listing.collect_for(self.output.holder(), Some(&node)).await,
+            Ok(listing) => listing.collect(Some(self.output.holder()), Some(&node)).await,
             Err(failure) => Err(failure),
         };
         executor.count(data::name(request), started, listed.as_ref().err());

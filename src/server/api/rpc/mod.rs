@@ -428,12 +428,8 @@ impl<B: Backend> Calls<B> {
 
     /// Runs a deferred request on the channel's task, and completes it.
     async fn finish(self: &Arc<Self>, Deferred { ticket, request, deadline }: Deferred) {
-        let executor = &self.executor;
-        let access = &self.access;
-        let result = match request.request.properties().scan() {
-            Some(_) => executor.run_list(access, &request, deadline, self.output.holder()).await,
-            None => executor.finish(access, *request, deadline).await,
-        };
+        let budget = Some(self.output.holder());
+        let result = self.executor.finish(&self.access, *request, deadline, budget).await;
         self.end(ticket, result);
     }
 

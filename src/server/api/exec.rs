@@ -2,6 +2,7 @@
 //! name, runs it, and sends the output and exit status.
 
 use super::access::Access;
+use super::command::{CommandError, conclude, unless_interrupted};
 use super::executor::Executor;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::node::Backend;
@@ -9,7 +10,7 @@ use super::recipes::RecipeClient;
 use super::{batch, data, finish, list, logs, recipes, rpc, send, send_stderr, snapshot, top};
 use super::{fail, send_failure, status};
 use crate::network::SAMPLE_SUBSYSTEM;
-use crate::network::server::session::{ExecRequest, ExecSession, Gone, Output, Pty, Stdin};
+use crate::network::server::session::{ExecRequest, ExecSession, Output, Pty, Stdin};
 use crate::tenants::buffers::ConnectionBudget;
 use crate::tenants::memory::{Account, Charge, RequestBuffer};
 use bytes::Bytes;
@@ -17,7 +18,6 @@ use paxos_ssh_interface::command::show::answer::CommandResult;
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::help;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
-use paxos_ssh_interface::command::words::recipe::ExitBehavior;
 use paxos_ssh_interface::command::words::request::{Format, SnapshotCommand, Verb};
 use paxos_ssh_interface::log::debug;
 use paxos_ssh_interface::recipes::key_leases;
@@ -26,6 +26,7 @@ use paxos_ssh_interface::transport::pki::delegation::Delegation;
 use paxos_ssh_interface::transport::pki::identity::Principal;
 use paxos_ssh_interface::wire::client_request::{ClientRequest, Request};
 use paxos_ssh_interface::wire::error::{Code, Failure};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -152,32 +153,17 @@ async fn serve_command<B: Backend>(
     // A recipe is a command that takes several requests, such as a watch or a lock.
     let ended = if let Verb::Recipe(recipe, _) = &request.verb {
         let invocation = (recipe, request.timeout, format);
-        match Box::pin(recipes::serve(executor, access, invocation, stdin, &output)).await {
-            Ok(exit) => Ok(exit),
-            Err(failure) => match recipe.exit_behavior(&failure) {
-                ExitBehavior { exit, is_quiet: true } => Ok(exit),
-                ExitBehavior { exit, .. } => {
-                    send_failure(&output, &failure, format).await.map(|_| exit)
-                }
-            },
-        }
+        let served = Box::pin(recipes::serve(executor, access, invocation, stdin, &output)).await;
+        served.map_err(|failure| CommandError::of_recipe(recipe, failure))
     } else if let Verb::Top(query, _) = &request.verb {
-        match Box::pin(top::serve(executor, access, query, format, pty, stdin, &output)).await {
-            Ok(exit) => Ok(exit),
-            Err(failure) => send_failure(&output, &failure, format).await,
-        }
+        let served = Box::pin(top::serve(executor, access, query, format, pty, stdin, &output));
+        served.await.map_err(CommandError::from)
     } else {
-        tokio::select! {
-            biased;
-            () = output.gone() => Ok(Code::Interrupted.exit()),
-            ended = serve_one(executor, access, request, format, stdin, &output) => ended,
-        }
+        let serving = pin!(serve_one(executor, access, request, format, stdin, &output));
+        unless_interrupted(&output, serving).await
     };
-    match ended {
-        Ok(exit) => finish(output, exit).await,
-        Err(Gone) => {
-            debug!(principal = access.name(), "the client disconnected before the response");
-        }
+    if conclude(output, ended, format).await.is_err() {
+        debug!(principal = access.name(), "the client disconnected before the response");
     }
 }
 
@@ -189,7 +175,7 @@ async fn serve_one<B: Backend>(
     format: Format,
     stdin: Stdin,
     output: &Output,
-) -> Result<u8, Gone> {
+) -> Result<u8, CommandError> {
     let ParsedCommand { verb, timeout, .. } = request;
     let verb = match verb {
         Verb::Data(args) if args.reads_stdin() => {
@@ -221,33 +207,28 @@ async fn serve_one<B: Backend>(
         {
             send_stderr(output, note).await?;
         }
-        return match opened {
-            Ok(listing) => match listing.stream(&node, format, output).await? {
-                Ok(()) => Ok(0),
-                // Report the error on standard error even in JSON mode, because standard output
-                // holds an incomplete list.
-                Err(failure) => send_failure(output, &failure, Format::Table).await,
-            },
-            Err(failure) => send_failure(output, &failure, format).await,
-        };
-    }
-    if let Verb::Logs(query) = verb {
-        let served = logs::serve(executor, access, &query, format, deadline, output).await?;
-        executor.count("logs", started, served.as_ref().err());
-        return match served {
+        return match opened?.stream(&node, format, output).await? {
             Ok(()) => Ok(0),
-            Err(failure) => send_failure(output, &failure, format).await,
+            // Report the error on standard error even in JSON mode, because standard output holds
+            // an incomplete list.
+            Err(failure) => Ok(send_failure(output, &failure, Format::Table).await?),
         };
     }
-    if let Verb::Snapshot(SnapshotCommand::Save { consistency }) = verb {
-        let saved = snapshot::save(executor, access, consistency, deadline, output).await?;
-        executor.count("snapshot", started, saved.as_ref().err());
-        return match saved {
-            Ok(()) => Ok(0),
-            Err(failure) => send_failure(output, &failure, format).await,
-        };
+    let name = verb.name();
+    let streamed = match verb {
+        Verb::Logs(query) => logs::serve(executor, access, &query, format, deadline, output).await,
+        Verb::Snapshot(SnapshotCommand::Save { consistency }) => {
+            snapshot::save(executor, access, consistency, deadline, output).await
+        }
+        verb => {
+            let result = executor.run(access, verb, deadline).await;
+            return respond(executor, access, result, format, output).await;
+        }
+    };
+    if !matches!(streamed, Err(CommandError::Disconnected)) {
+        executor.count(name, started, streamed.as_ref().err().and_then(CommandError::failure));
     }
-    respond(executor, access, executor.run(access, verb, deadline).await, format, output).await
+    streamed.map(|()| 0)
 }
 
 /// Runs `get -o json`, whose output includes the key's lease. The request is authorized and counted
@@ -270,13 +251,8 @@ async fn respond<B: Backend>(
     result: Result<CommandResult, Failure>,
     format: Format,
     output: &Output,
-) -> Result<u8, Gone> {
-    let shown = match result {
-        Ok(shown) => shown,
-        Err(failure) => {
-            return send_failure(output, &access.with_retry_warning(failure), format).await;
-        }
-    };
+) -> Result<u8, CommandError> {
+    let shown = result.map_err(|failure| access.with_retry_warning(failure))?;
     let exit = shown.exit();
     let size = Size::of_answer(&shown);
     let text = if size.is_large() {
@@ -288,7 +264,8 @@ async fn respond<B: Backend>(
         drop(shown);
         text
     };
-    send(output, text).await.map(|()| exit)
+    send(output, text).await?;
+    Ok(exit)
 }
 
 /// Runs a request that reads its value or transaction from standard input.

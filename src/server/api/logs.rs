@@ -7,6 +7,7 @@
 //! how many it missed.
 
 use super::access::Access;
+use super::command::CommandError;
 use super::executor::Executor;
 use super::node::Backend;
 use super::protocol::{EventFormatter, EventReader};
@@ -42,8 +43,7 @@ const FOLLOW_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Lines are combined into writes of about this many bytes.
 const OUTPUT_BYTES: usize = 64 << 10;
 
-/// Sends the requested lines. With `--follow`, continues until the client disconnects. The outer
-/// error means that the client is gone, and the inner error must be reported to the client.
+/// Sends the requested lines. With `--follow`, continues until the client disconnects.
 pub(super) async fn serve<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
@@ -51,10 +51,8 @@ pub(super) async fn serve<B: Backend>(
     format: Format,
     deadline: Instant,
     output: &Output,
-) -> Result<Result<(), Failure>, Gone> {
-    if let Err(failure) = executor.may_read_logs(access, query) {
-        return Ok(Err(failure));
-    }
+) -> Result<(), CommandError> {
+    executor.may_read_logs(access, query)?;
     if query.protocol {
         serve_events(executor.backend(), query, format, deadline, output).await
     } else {
@@ -68,27 +66,21 @@ async fn serve_events<B: Backend>(
     format: Format,
     deadline: Instant,
     output: &Output,
-) -> Result<Result<(), Failure>, Gone> {
+) -> Result<(), CommandError> {
     let formatter = EventFormatter::new(format, backend.status());
     let mut reader = EventReader::new(backend);
     let wanted = |recorded: &(u64, Recorded)| formatter.wants(query, recorded);
-    let last = match reader.last(query.lines, wanted, deadline).await {
-        Ok(last) => last,
-        Err(failure) => return Ok(Err(failure)),
-    };
+    let last = reader.last(query.lines, wanted, deadline).await?;
     let mut lines = Lines::new(output);
     for recorded in last {
         lines.add(&formatter.line(&recorded)).await?;
     }
     lines.flush().await?;
     if !query.follow {
-        return Ok(Ok(()));
+        return Ok(());
     }
     loop {
-        let page = match reader.read(Instant::now() + FOLLOW_WAIT_MAX).await {
-            Ok(page) => page,
-            Err(failure) => return Ok(Err(failure)),
-        };
+        let page = reader.read(Instant::now() + FOLLOW_WAIT_MAX).await?;
         if page.lost > 0 {
             let text = format!(
                 "paxos: {} events were lost because the output was read too slowly\n",
@@ -113,14 +105,11 @@ async fn serve_file(
     query: &LogQuery,
     format: Format,
     output: &Output,
-) -> Result<Result<(), Failure>, Gone> {
-    let (last, mut position) = match file.last(query).await {
-        Ok(last) => last,
-        Err(failure) => return Ok(Err(failure)),
-    };
+) -> Result<(), CommandError> {
+    let (last, mut position) = file.last(query).await?;
     if !query.follow {
         send(output, CommandResult::Lines(last).render(format)).await?;
-        return Ok(Ok(()));
+        return Ok(());
     }
     let shown = |line: &str| match format {
         Format::Table => format!("{line}\n"),
@@ -132,10 +121,7 @@ async fn serve_file(
     }
     lines.flush().await?;
     loop {
-        let (new, next) = match file.new_lines(position).await {
-            Ok(new) => new,
-            Err(failure) => return Ok(Err(failure)),
-        };
+        let (new, next) = file.new_lines(position).await?;
         for line in new.iter().filter(|line| query.wants(line)) {
             lines.add(&shown(line)).await?;
         }

@@ -2,6 +2,7 @@
 //! the local sockets, and HTTP health endpoints.
 //!
 //! * [`server`] accepts sessions, and [`exec`] serves one session such as `ssh node paxos …`.
+//!   [`command`] ends such a session, for the sidecar too.
 //! * [`access`] checks permissions before anything is proposed, read or returned.
 //! * [`executor`] holds the state shared by all requests. [`node`] defines the trait through which
 //!   the API uses the node, so that tests can substitute a fake.
@@ -24,6 +25,7 @@
 pub mod access;
 mod alarm;
 pub(crate) mod batch;
+pub(crate) mod command;
 pub mod connections;
 mod data;
 pub(crate) mod exec;

@@ -4,6 +4,7 @@
 //! A backup is encoded from memory as it is sent. It does not block writes or use the node's disk.
 
 use super::access::Access;
+use super::command::CommandError;
 use super::executor::{Attempt, BACKUPS_MAX, Executor, failure, with_deadline};
 use super::node::{Backend, Reads};
 use super::{send, status};
@@ -64,19 +65,15 @@ pub(super) fn run(status: &NodeStatus, verb: &SnapshotCommand) -> Result<Command
     })
 }
 
-/// Streams a backup, only as fast as the client reads it. The outer error means that the client is
-/// gone, and the inner error must be reported to the client.
+/// Streams a backup, only as fast as the client reads it.
 pub(super) async fn save<B: Backend>(
     executor: &Executor<B>,
     access: &Access,
     consistency: Consistency,
     deadline: Instant,
     output: &Output,
-) -> Result<Result<(), Failure>, Gone> {
-    let (stream, permit) = match begin(executor, access, consistency, deadline).await {
-        Ok(begun) => begun,
-        Err(failure) => return Ok(Err(failure)),
-    };
+) -> Result<(), CommandError> {
+    let (stream, permit) = begin(executor, access, consistency, deadline).await?;
     let lost = permit.lost.clone();
     let (parts, mut made) = mpsc::channel(QUEUED_CHUNKS_MAX);
     // Use a blocking thread, because two steps are too slow for the async runtime. Encoding a chunk
@@ -96,20 +93,20 @@ pub(super) async fn save<B: Backend>(
         while let Some(part) = made.recv().await {
             send(output, part).await?;
         }
-        Ok(())
+        Ok::<_, Gone>(())
     };
     let Some(sent) = lost.run_until_cancelled(sending).await else {
         let message = "the backup is incomplete: it was cancelled for another user's backup, \
             because you were running as many as this node allows";
         let hint = "delete the incomplete file, and retry later or on another node";
-        return Ok(Err(Failure::new(Code::Busy, message, hint)));
+        return Err(Failure::new(Code::Busy, message, hint).into());
     };
     sent?;
     if making.await.is_ok_and(|(is_whole, _permit)| is_whole) {
-        return Ok(Ok(()));
+        return Ok(());
     }
     let hint = "delete the incomplete file, and save again over a faster connection";
-    Ok(Err(Failure::new(Code::Busy, format!("the backup is incomplete: {VIEW_REVOKED}"), hint)))
+    Err(Failure::new(Code::Busy, format!("the backup is incomplete: {VIEW_REVOKED}"), hint).into())
 }
 
 async fn begin<B: Backend>(

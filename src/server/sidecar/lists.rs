@@ -7,9 +7,10 @@
 
 use super::budget::{AS_TEXT, Budget, Prepaid, RequestLimits};
 use super::cluster::Cluster;
+use crate::api::command::CommandError;
 use crate::api::list::wildcard_note;
 use crate::api::{send_all, send_failure, send_stderr};
-use crate::network::server::session::{Gone, Output};
+use crate::network::server::session::Output;
 use crate::tenants::memory::{Account, ResponseBuffer};
 use bytes::Bytes;
 use paxos_ssh_interface::command::show::answer::{Page, write_record_with_lease, write_row};
@@ -37,27 +38,24 @@ pub(super) struct Listing<'a> {
 }
 
 impl Listing<'_> {
-    /// Writes the list to `output`. Returns the exit status, or `None` if the client has
-    /// disconnected. `timeout` applies to each page.
+    /// Writes the list to `output`. Returns the exit status. `timeout` applies to each page.
     pub(super) async fn stream(
         mut self,
         timeout: Duration,
         output: &Output,
-    ) -> Result<Option<u8>, Failure> {
+    ) -> Result<u8, CommandError> {
         let note = wildcard_note(&self.scan, self.format);
         let mut page = self.next(RequestLimits::of_call(timeout, AS_TEXT), true).await?;
         if let Some(note) = note
             && page.0.iter().all(Bytes::is_empty)
-            && send_stderr(output, note).await.is_err()
         {
-            return Ok(None);
+            send_stderr(output, note).await?;
         }
         loop {
             let (chunks, is_last) = page;
-            match send_all(output, chunks).await {
-                Err(Gone) => return Ok(None),
-                Ok(()) if is_last => return Ok(Some(0)),
-                Ok(()) => {}
+            send_all(output, chunks).await?;
+            if is_last {
+                return Ok(0);
             }
             page = match self.next(RequestLimits::of_stream(timeout), false).await {
                 Ok(page) => page,
@@ -68,7 +66,7 @@ impl Listing<'_> {
                     let hint = "list again and read the output without pausing, or in parts: \
                         --limit N --after KEY";
                     let failure = Failure::new(failure.code, message, hint);
-                    return Ok(send_failure(output, &failure, Format::Table).await.ok());
+                    return Ok(send_failure(output, &failure, Format::Table).await?);
                 }
             };
         }

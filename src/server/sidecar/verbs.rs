@@ -21,8 +21,8 @@ use super::metrics::{Interface, Metrics};
 use super::streams::LockOutcome;
 use super::waits::WaitPermits;
 use super::{calls, keys, streams};
+use crate::api::command::{self, CommandError, unless_interrupted};
 use crate::api::exec::read_value;
-use crate::api::send_failure;
 use crate::api::{finish, send, send_all, send_stderr};
 use crate::network::server::Sessions;
 use crate::network::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
@@ -38,7 +38,7 @@ use paxos_ssh_client::endpoint::{AskError, ChannelEvent};
 use paxos_ssh_interface::command::show::answer::CommandResult;
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
-use paxos_ssh_interface::command::words::recipe::{ExitBehavior, Recipe};
+use paxos_ssh_interface::command::words::recipe::Recipe;
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::log::{debug, warn};
 use paxos_ssh_interface::recipes::key_leases;
@@ -46,6 +46,7 @@ use paxos_ssh_interface::transport::RPC_SUBSYSTEM;
 use paxos_ssh_interface::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use paxos_ssh_interface::wire::client_request::Request;
 use paxos_ssh_interface::wire::error::{Code, Failure};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
@@ -154,19 +155,20 @@ impl Verbs {
         };
         let permit = request.as_ref().map_err(Failure::clone).and_then(|it| self.enter(&it.verb));
         let closing = &self.limiter.closing;
-        let mut recipe_exit = None;
-        // The result is the exit status, or `None` to close the socket without one.
-        let result = match (request, &permit) {
-            (Err(failure), _) => Err(failure),
+        let ended = match (request, &permit) {
+            (Err(failure), _) => Err(failure.into()),
             // Serve health probes even if no permit is available. Otherwise a busy sidecar would
             // fail its probes, and a supervisor might restart it.
             (Ok(ParsedCommand { verb: Verb::Probe(probe), .. }), _) => {
                 let report = self.cluster.state().report(probe);
                 let answer = CommandResult::Probed(report);
-                Ok(send(&output, answer.render(format)).await.ok().map(|()| answer.exit()))
+                let sent = send(&output, answer.render(format)).await;
+                sent.map(|()| answer.exit()).map_err(CommandError::from)
             }
-            (Ok(ParsedCommand { verb: Verb::Config(_), .. }), _) => Err(settings_of_a_node()),
-            (_, Err(busy)) => Err(busy.clone()),
+            (Ok(ParsedCommand { verb: Verb::Config(_), .. }), _) => {
+                Err(settings_of_a_node().into())
+            }
+            (_, Err(busy)) => Err(busy.clone().into()),
             (Ok(request), Ok(_)) if keys::is_call(&request) => {
                 self.call(request, stdin, &output, unread).await
             }
@@ -178,31 +180,36 @@ impl Verbs {
             {
                 let context = self.context(timeout, unread);
                 let running = Box::pin(streams::serve(&context, (&recipe, format), stdin, &output));
-                let ended = closing.run_until_cancelled(running).await.transpose();
-                ended.inspect_err(|failure| recipe_exit = Some(recipe.exit_behavior(failure)))
+                match closing.run_until_cancelled(running).await {
+                    Some(ended) => ended.map_err(|it| CommandError::of_recipe(&recipe, it)),
+                    None => Err(CommandError::Disconnected),
+                }
             }
             (Ok(request), Ok(_)) if is_endless(&request.verb) => {
                 let running = Box::pin(self.forward(request, stdin, &output));
-                closing.run_until_cancelled(running).await.unwrap_or(Ok(None))
+                closing
+                    .run_until_cancelled(running)
+                    .await
+                    .unwrap_or(Err(CommandError::Disconnected))
             }
             (Ok(request), Ok(_)) => match self.listing(&request, unread) {
-                Some(listing) => tokio::select! {
-                    biased;
-                    () = output.gone() => Ok(Some(Code::Interrupted.exit())),
-                    listed = listing.stream(request.timeout, &output) => listed,
-                },
+                Some(listing) => {
+                    unless_interrupted(&output, pin!(listing.stream(request.timeout, &output)))
+                        .await
+                }
                 None => self.forward(request, stdin, &output).await,
             },
         };
-        if !matches!(result, Ok(None)) {
-            self.metrics.count_response(
-                Interface::Socket,
-                result.as_ref().err(),
-                started.elapsed(),
-            );
+        if !matches!(ended, Err(CommandError::Disconnected)) {
+            self.count(&ended, started);
         }
         // Hold the permit until the client has received its response.
-        conclude(output, result, format, recipe_exit).await;
+        conclude(&output, ended, format).await;
+    }
+
+    fn count(&self, ended: &Result<u8, CommandError>, started: Instant) {
+        let failure = ended.as_ref().err().and_then(CommandError::failure);
+        self.metrics.count_response(Interface::Socket, failure, started.elapsed());
     }
 
     /// Runs a `Recipe::Take`, and sends its output and exit status.
@@ -214,16 +221,16 @@ impl Verbs {
         let format = request.format.unwrap_or_default();
         let started = Instant::now();
         let respond = |outcome| async {
-            let result = match outcome {
-                LockOutcome::Held(chunks) => Ok(send_all(&output, chunks).await.ok().map(|()| 0)),
-                LockOutcome::Failed(failure) => Err(failure),
-                LockOutcome::Gone => Ok(Some(Code::Interrupted.exit())),
+            let ended = match outcome {
+                LockOutcome::Held(chunks) => {
+                    send_all(&output, chunks).await.map(|()| 0).map_err(CommandError::from)
+                }
+                LockOutcome::Failed(failure) => Err(CommandError::of_recipe(recipe, failure)),
+                LockOutcome::Gone => Err(CommandError::Interrupted),
                 LockOutcome::ShutDown(_) => return output.cut_off(),
             };
-            let failure = result.as_ref().err();
-            self.metrics.count_response(Interface::Socket, failure, started.elapsed());
-            let recipe_exit = failure.map(|failure| recipe.exit_behavior(failure));
-            conclude(output.clone(), result, format, recipe_exit).await;
+            self.count(&ended, started);
+            conclude(&output, ended, format).await;
         };
         streams::take_lock(context, (plan, *lease, format), Some(&output), output.gone(), respond)
             .await;
@@ -237,15 +244,14 @@ impl Verbs {
         streams::Context { cluster, limiter, unread, timeout, _permit: None }
     }
 
-    /// Runs a read or write as an RPC call. Returns the exit status, or `None` if the client has
-    /// disconnected.
+    /// Runs a read or write as an RPC call, and returns the exit status.
     async fn call(
         &self,
         request: ParsedCommand,
         stdin: Stdin,
         output: &Output,
         unread: &Arc<Account>,
-    ) -> Result<Option<u8>, Failure> {
+    ) -> Result<u8, CommandError> {
         let ParsedCommand { mut verb, timeout, format } = request;
         let responding = async {
             let budget = &self.limiter.budget;
@@ -267,12 +273,10 @@ impl Verbs {
             let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
             Ok::<_, Failure>((chunks, answer.exit()))
         };
-        let (chunks, exit) = tokio::select! {
-            biased;
-            () = output.gone() => return Ok(Some(Code::Interrupted.exit())),
-            answer = responding => answer?,
-        };
-        Ok(send_all(output, chunks).await.ok().map(|()| exit))
+        // An interrupt cancels only the request. A result that has arrived is sent in full.
+        let (chunks, exit) = unless_interrupted(output, pin!(responding)).await?;
+        send_all(output, chunks).await?;
+        Ok(exit)
     }
 
     /// Returns a paginated listing if the command is a `list` that can be paginated.
@@ -290,14 +294,13 @@ impl Verbs {
         (line.timeout <= TIMEOUT_MAX).then_some(listing)
     }
 
-    /// Forwards the command to a node. Returns the exit status, or `None` if the client or the node
-    /// has disconnected.
+    /// Forwards the command to a node, and returns the exit status.
     async fn forward(
         &self,
         request: ParsedCommand,
         stdin: Stdin,
         output: &Output,
-    ) -> Result<Option<u8>, Failure> {
+    ) -> Result<u8, CommandError> {
         let shows_keys = request.verb.accesses_data();
         let batch = Batch::of(&self.cluster, &request);
         let mut delete = None;
@@ -308,12 +311,8 @@ impl Verbs {
             delete = Forwarded::begin(&self.cluster, &request, async {}).await?;
             Ok::<_, Failure>(self.start_at_node(request).await)
         };
-        let command = tokio::select! {
-            biased;
-            () = output.gone() => return Ok(Some(Code::Interrupted.exit())),
-            command = starting => command?,
-        };
-        match command {
+        let started = unless_interrupted(output, pin!(starting)).await?;
+        match started {
             Ok(command) => {
                 let memory = &self.limiter.budget.relayed;
                 let exit = relay_command(command, stdin, output, memory, batch.as_ref()).await;
@@ -325,13 +324,13 @@ impl Verbs {
                     let has_client_left = output.gone().now_or_never().is_some();
                     self.cover_output(exit.is_none() && !has_client_left).await;
                 }
-                Ok(exit)
+                exit.ok_or(CommandError::Disconnected)
             }
             // The node may have received the command, so the outcome is unknown.
-            Err(AskError::Broken(_)) => Ok(None),
+            Err(AskError::Broken(_)) => Err(CommandError::Disconnected),
             Err(error) => {
                 delete.into_iter().for_each(|unsent| unsent.end(true));
-                Err(command_failure(error))
+                Err(command_failure(error).into())
             }
         }
     }
@@ -375,27 +374,10 @@ impl Verbs {
     }
 }
 
-/// Sends a command's error and exit status, and waits until the client has received them. A recipe
-/// may have its own exit status for an error.
-async fn conclude(
-    output: Output,
-    result: Result<Option<u8>, Failure>,
-    format: Format,
-    recipe_exit: Option<ExitBehavior>,
-) {
-    let exit = match (result, recipe_exit) {
-        (Ok(exit), _) => exit,
-        (Err(_), Some(ExitBehavior { exit, is_quiet: true })) => Some(exit),
-        (Err(failure), behavior) => {
-            let usual = send_failure(&output, &failure, format).await.ok();
-            usual.map(|usual| behavior.map_or(usual, |it| it.exit))
-        }
-    };
-    // Closing the socket without an exit status tells the client that the connection broke.
-    if let Some(exit) = exit {
-        let client = output.clone();
-        finish(output, exit).await;
-        client.gone().await;
+/// Sends a command's error and exit status, and waits until the client has received them.
+async fn conclude(output: &Output, ended: Result<u8, CommandError>, format: Format) {
+    if command::conclude(output.clone(), ended, format).await.is_ok() {
+        output.gone().await;
     }
 }
 
@@ -420,7 +402,7 @@ async fn relay_command(
 ) -> Option<u8> {
     let Command { channel, connection: _open, .. } = command;
     let sender = channel.sender;
-    let mut taking = std::pin::pin!(relay(channel.receiver, output, memory, batch));
+    let mut taking = pin!(relay(channel.receiver, output, memory, batch));
     let feeding = async {
         match batch {
             Some(batch) => batch.feed(stdin, &sender).await?,

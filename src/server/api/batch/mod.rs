@@ -24,12 +24,11 @@ mod window;
 pub(super) use job::BatchOptions;
 
 use super::access::Access;
+use super::command::{CommandError, conclude};
 use super::executor::Executor;
 use super::node::Backend;
-use super::{fail, finish};
-use crate::network::server::session::{Gone, Output, Stdin};
+use crate::network::server::session::{Output, Stdin};
 use paxos_ssh_interface::command::words::request::Format;
-use paxos_ssh_interface::wire::error::Code;
 use std::sync::Arc;
 use std::time::Instant;
 use window::Batch;
@@ -46,21 +45,15 @@ pub(super) async fn serve<B: Backend>(
     let batch = Batch::new(executor, access, options, &output);
     let served = tokio::select! {
         biased;
-        () = output.gone() => None,
+        () = output.gone() => Err(CommandError::Interrupted),
         never = input::read(&batch, stdin) => match never {},
         never = batch.run_deferred() => match never {},
-        served = batch.write_responses() => Some(served),
+        served = batch.write_responses() => served.map_err(CommandError::from),
     };
     executor.count("batch", started, None);
-    match served {
-        Some(Ok(())) => {
-            let failure = batch.lock().failure.take();
-            match failure {
-                Some(failure) => fail(output, &failure, Format::Table).await,
-                None => finish(output, 0).await,
-            }
-        }
-        Some(Err(Gone)) => {}
-        None => finish(output, Code::Interrupted.exit()).await,
-    }
+    let ended = served.and_then(|()| match batch.lock().failure.take() {
+        Some(failure) => Err(failure.into()),
+        None => Ok(0),
+    });
+    let _gone = conclude(output, ended, Format::Table).await;
 }

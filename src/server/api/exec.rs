@@ -4,11 +4,12 @@
 use super::access::Access;
 use super::command::{CommandError, conclude, unless_interrupted};
 use super::executor::Executor;
+use super::list::pages::ListPrinter;
 use super::load::size::{self, INLINE_REQUEST_BYTES_MAX, Size};
 use super::node::Backend;
 use super::recipes::RecipeClient;
 use super::{batch, data, finish, list, logs, recipes, rpc, send, send_stderr, snapshot, top};
-use super::{fail, send_failure, status};
+use super::{fail, status};
 use crate::network::SAMPLE_SUBSYSTEM;
 use crate::network::server::session::{ExecRequest, ExecSession, Output, Pty, Stdin};
 use crate::tenants::buffers::ConnectionBudget;
@@ -202,17 +203,9 @@ async fn serve_one<B: Backend>(
             Err(failure) => Err(failure),
         };
         executor.count(data::name(&args.client_request), started, opened.as_ref().err());
-        if opened.as_ref().is_ok_and(list::Listing::is_empty)
-            && let Some(note) = list::wildcard_note(scan, format)
-        {
-            send_stderr(output, note).await?;
-        }
-        return match opened?.stream(&node, format, output).await? {
-            Ok(()) => Ok(0),
-            // Report the error on standard error even in JSON mode, because standard output holds
-            // an incomplete list.
-            Err(failure) => Ok(send_failure(output, &failure, Format::Table).await?),
-        };
+        let mut printer = ListPrinter::new(format);
+        let printed = opened?.stream(&node, &mut printer, output).await;
+        return printer.exit_status(printed, scan, output).await;
     }
     let name = verb.name();
     let streamed = match verb {

@@ -110,11 +110,7 @@ pub(crate) async fn finish(output: Output, exit: u8) {
 
 /// Reports an error, as JSON on standard output or as text on standard error. Returns the exit
 /// status.
-pub(crate) async fn send_failure(
-    output: &Output,
-    failure: &Failure,
-    format: Format,
-) -> Result<u8, Gone> {
+async fn send_failure(output: &Output, failure: &Failure, format: Format) -> Result<u8, Gone> {
     let text = render_failure(failure, format);
     match format {
         Format::Json => send(output, text).await?,

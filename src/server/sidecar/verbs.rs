@@ -23,6 +23,7 @@ use super::waits::WaitPermits;
 use super::{calls, keys, streams};
 use crate::api::command::{self, CommandError, unless_interrupted};
 use crate::api::exec::read_value;
+use crate::api::list::pages::ListPrinter;
 use crate::api::{finish, send, send_all, send_stderr};
 use crate::network::server::Sessions;
 use crate::network::server::session::{ExecRequest, ExecSession, Gone, Output, Stdin};
@@ -192,13 +193,18 @@ impl Verbs {
                     .await
                     .unwrap_or(Err(CommandError::Disconnected))
             }
-            (Ok(request), Ok(_)) => match self.listing(&request, unread) {
-                Some(listing) => {
-                    unless_interrupted(&output, pin!(listing.stream(request.timeout, &output)))
-                        .await
-                }
-                None => self.forward(request, stdin, &output).await,
-            },
+            (Ok(ParsedCommand { verb: Verb::Data(ref args), timeout, .. }), Ok(_))
+                if timeout <= TIMEOUT_MAX
+                    && let Some(scan) = args.listing() =>
+            {
+                let budget = &self.limiter.budget;
+                let listing = Listing { cluster: &self.cluster, budget, unread, timeout };
+                let mut printer = ListPrinter::new(format);
+                let streaming = listing.stream(scan, &mut printer, &output);
+                let printed = unless_interrupted(&output, pin!(streaming)).await;
+                printer.exit_status(printed, scan, &output).await
+            }
+            (Ok(request), Ok(_)) => self.forward(request, stdin, &output).await,
         };
         if !matches!(ended, Err(CommandError::Disconnected)) {
             self.count(&ended, started);
@@ -277,21 +283,6 @@ impl Verbs {
         let (chunks, exit) = unless_interrupted(output, pin!(responding)).await?;
         send_all(output, chunks).await?;
         Ok(exit)
-    }
-
-    /// Returns a paginated listing if the command is a `list` that can be paginated.
-    fn listing<'a>(
-        &'a self,
-        line: &ParsedCommand,
-        unread: &'a Arc<Account>,
-    ) -> Option<Listing<'a>> {
-        let Verb::Data(args) = &line.verb else { return None };
-        let scan = args.listing()?.clone();
-        let format = line.format.unwrap_or_default();
-        let cluster = &*self.cluster;
-        let budget = &self.limiter.budget;
-        let listing = Listing { cluster, budget, unread, scan, format };
-        (line.timeout <= TIMEOUT_MAX).then_some(listing)
     }
 
     /// Forwards the command to a node, and returns the exit status.

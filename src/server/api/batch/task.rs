@@ -2,8 +2,10 @@
 //! lists, and writing the responses.
 
 use super::window::{Batch, Deferred, Entry};
+use crate::api::command::CommandError;
 use crate::api::exec::get_with_lease;
 use crate::api::executor::GRACE;
+use crate::api::list::pages::{self, ListPrinter};
 use crate::api::load::OUTPUT_BYTES;
 use crate::api::load::size::{INLINE_REQUEST_BYTES_MAX, Size};
 use crate::api::node::Backend;
@@ -14,8 +16,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use paxos_ssh_interface::command::show::answer::{CommandResult, Page, write_line};
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
-use paxos_ssh_interface::command::words::request::{Format, Verb};
-use paxos_ssh_interface::wire::client_request::{At, Request, Scan};
+use paxos_ssh_interface::command::words::request::Verb;
+use paxos_ssh_interface::wire::client_request::{Request, Scan};
 use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, Instant};
 
@@ -185,15 +187,16 @@ impl<B: Backend> Batch<B> {
         send(&self.output, out.into()).await?;
         let executor = &*self.executor;
         let node = RecipeClient::new(executor, &self.access, timeout);
-        let streamed = match list::open(executor, &self.access, scan, Instant::now() + timeout)
-            .await
-        {
-            Ok(listing) => {
-                listing.stream_after(Vec::new(), false, &node, Format::Json, &self.output).await?
-            }
-            Err(failure) => Err(failure),
+        let streaming = async {
+            let listing =
+                list::open(executor, &self.access, scan, Instant::now() + timeout).await?;
+            listing.stream(&node, &mut ListPrinter::continuing_json(), &self.output).await
         };
-        let Err(failure) = streamed else { return Ok(Vec::new()) };
+        let failure = match streaming.await {
+            Ok(()) => return Ok(Vec::new()),
+            Err(CommandError::Failed(failure, _)) => failure,
+            Err(CommandError::Interrupted | CommandError::Disconnected) => return Err(Gone),
+        };
         let message = format!("a list is incomplete: {}", failure.message);
         let hint = "list again, or continue after its last key with --after";
         self.fail(Failure::new(failure.code, message, hint));
@@ -205,11 +208,7 @@ impl<B: Backend> Batch<B> {
 /// if the page has reached the command's own limit.
 fn rest_of(command: &ParsedCommand, page: &Page) -> Option<(Scan, Duration)> {
     let Verb::Data(args) = &command.verb else { return None };
-    let mut scan = args.listing()?.clone();
-    scan.after = Some(page.items.last()?.key.clone());
-    scan.limit = scan.limit.map(|limit| limit.saturating_sub(page.items.len() as u64));
-    scan.at = At::Revision(page.revision);
-    (scan.limit != Some(0)).then_some((scan, command.timeout))
+    Some((pages::rest_of(args.listing()?, page)?, command.timeout))
 }
 
 fn size_of(result: &Option<Result<CommandResult, Failure>>) -> Size {

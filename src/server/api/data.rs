@@ -30,28 +30,10 @@ impl<B: Backend> Executor<B> {
         access.allow(&request.request)
     }
 
-    /// Tries to start a request that has passed `admit`.
+    /// Submits a request that has passed `admit` to the node. If [`needs_task`] holds for the
+    /// request, use [`Executor::finish`] instead.
     ///
-    /// Returns `None` if the request was started. The `done` callback later receives the result. It
-    /// is called once, on any thread, and must not block.
-    ///
-    /// Returns the request unstarted if it needs an async task (see `needs_task`). `done` is then
-    /// never called, and the caller must pass the request to [`Executor::finish`].
-    pub(super) fn start(
-        &self,
-        access: &Access,
-        request: ClientRequest,
-        deadline: Instant,
-        done: impl FnOnce(Result<Response, Failure>) + Send + 'static,
-    ) -> Option<Box<ClientRequest>> {
-        if needs_task(access, &request) {
-            return Some(Box::new(request));
-        }
-        self.submit(access, request, deadline, done);
-        None
-    }
-
-    /// Submits a request to the node, and calls `done` once with the result.
+    /// `done` later receives the result. It is called once, on any thread, and must not block.
     pub(super) fn submit(
         &self,
         access: &Access,

@@ -248,15 +248,15 @@ impl<B: Backend> Calls<B> {
             self.access.caller().activity().refused(Resource::Buffers);
             return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }
-        let done = self.callback(ticket);
-        if let Some(request) = self.executor.start(&self.access, request, deadline, done) {
-            let deferred = Deferred { ticket, request, deadline };
-            match overdue {
-                None => self.lock().lists.push_back(deferred),
-                Some(_) => self.lock().others.push(deferred),
-            }
-            self.wake_task.notify_one();
+        if !data::needs_task(&self.access, &request) {
+            return self.executor.submit(&self.access, request, deadline, self.callback(ticket));
         }
+        let deferred = Deferred { ticket, request: Box::new(request), deadline };
+        match overdue {
+            None => self.lock().lists.push_back(deferred),
+            Some(_) => self.lock().others.push(deferred),
+        }
+        self.wake_task.notify_one();
     }
 
     /// Returns the function with which the driver completes a request. Its weak reference lets the

@@ -94,6 +94,8 @@ pub(super) fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
     })
 }
 
+/// Tries the endpoints in rounds until one runs the command, or the request times out. Each round
+/// tries every endpoint once.
 async fn send_request(
     endpoints: &[NodeEndpoint],
     mut request: ParsedCommand,
@@ -102,29 +104,69 @@ async fn send_request(
     let value = take_value(&mut request.verb);
     let is_batch = request.verb.is_batch();
     let mut input = is_batch.then(|| Input::Stream(batch_chunks()));
+    let started = Instant::now();
     let timeout = request.timeout;
     let is_endless = is_batch || request.verb.ignores_timeout();
-    let mut search = Search::new(endpoints, &request);
-    while let Some((endpoint, opened)) = search.next(&request.verb).await? {
-        let left = search.left();
-        if search.errors.may_be_applied && left.is_zero() {
+    let may_retry = has_id || (request.verb.needs_quorum() && endpoints.len() > 1);
+    // Whether to skip nodes that have no quorum.
+    let mut wants_quorum = (is_batch || request.verb.needs_quorum()) && endpoints.len() > 1;
+    let mut untried = Vec::from_iter(endpoints);
+    let mut backoff = Backoff::default();
+    let mut errors = AttemptErrors::default();
+    loop {
+        let left = errors.time_left(started, timeout);
+        if left.is_zero() {
             break;
         }
-        search.retries.begin();
+        let connecting = connect(&mut untried, left, &request.verb, &mut errors);
+        let Some(connected) = unless_interrupted(connecting).await else {
+            return errors.interrupted();
+        };
+        let Some((endpoint, opened)) = connected? else {
+            let wait = backoff.next_wait();
+            let next_round = started.elapsed() + wait;
+            let has_skipped = errors.current.has_skipped;
+            errors.end_round();
+            untried = Vec::from_iter(endpoints);
+            // After half the timeout, stop skipping nodes that have no quorum. Such a node can hold
+            // the request until a leader is elected, or return an error that explains the outage.
+            //
+            // For `paxos batch`, stop skipping them after the first round. The batch may consist of
+            // local reads, which need no quorum.
+            if has_skipped && (is_batch || next_round >= timeout / 2) {
+                wants_quorum = false;
+                continue;
+            }
+            // Do not start a new round just before the deadline. Its connection attempts would time
+            // out, and those timeouts would replace the more useful errors collected so far.
+            let is_late = next_round + ROUND_MIN >= timeout;
+            let is_refused = errors.refusal.is_some() || errors.latest().denied == endpoints.len();
+            if !has_skipped && (is_late || is_refused || !request.verb.accesses_data()) {
+                break;
+            }
+            if unless_interrupted(tokio::time::sleep(wait)).await.is_none() {
+                return errors.interrupted();
+            }
+            continue;
+        };
+        let left = errors.time_left(started, timeout);
+        if errors.may_be_applied && left.is_zero() {
+            break;
+        }
+        errors.retries.begin();
         // Send the node the remaining time as its timeout. Commands without an overall deadline get
         // the full timeout instead. `paxos batch`, for example, applies the timeout separately to
         // each request that it reads from standard input.
         request.timeout = if is_endless { timeout } else { left.max(Duration::from_millis(1)) };
-        let may_retry = has_id || (request.verb.needs_quorum() && endpoints.len() > 1);
         let mut printer = Printer::new(&request, may_retry);
         let line = request.to_line();
         let limit = left.max(ACCEPT_TIMEOUT_MIN);
-        let needs_quorum = search.state.wants_quorum() && !endpoint.forces_command();
+        let needs_quorum = wants_quorum && !endpoint.forces_command();
         let stream =
             match attempts::send_command(opened, &line, limit, needs_quorum, &mut printer).await {
                 Ok(stream) => stream,
                 Err(why) => {
-                    search.skip(endpoint, why, &request.verb)?;
+                    errors.skip(endpoint, why, &request.verb)?;
                     continue;
                 }
             };
@@ -137,33 +179,32 @@ async fn send_request(
             end = relay_streams(stream, given.unwrap_or(Input::Nothing), limit, printer) => end,
             () = output::stdout_closed(), if is_logs => AttemptOutcome::StdoutClosed,
         };
-        match end {
-            AttemptOutcome::Exit(exit) => return Ok(exit),
-            AttemptOutcome::StdoutClosed => return closed_stdout_result(&request.verb),
-            AttemptOutcome::Failed(exit, response) if exit == Code::NoQuorum.exit() => {
-                search.errors.refusal = Some(response);
-            }
-            AttemptOutcome::Failed(exit, response) => match response.failure() {
-                Some(failure) if has_id && is_inconclusive(exit, search.errors.may_be_applied) => {
-                    search.errors.may_be_applied = true;
-                    search.errors.unknown = Some(failure.message);
-                }
-                _ => return Ok(finish(response, exit)),
-            },
-            AttemptOutcome::Lost { reason, was_shown } => {
-                let reason = format!("{}: {reason}", endpoint.name());
-                if was_shown || !request.verb.is_retryable() {
-                    return Err(lost(&reason, request.verb.is_write()));
-                }
-                search.errors.may_be_applied |= request.verb.is_write();
-                search.errors.current.reasons.push(reason);
-            }
+        if let Some(exit) = errors.exit_after(end, endpoint, &request.verb, has_id)? {
+            return Ok(exit);
         }
     }
-    if search.state == RetryState::Interrupted {
-        return search.errors.interrupted();
+    errors.into_result(endpoints, started.elapsed())
+}
+
+/// Connects to the first reachable endpoint, and removes those that it has tried from `untried`.
+/// Returns `None` if none of them is reachable, which ends the round.
+async fn connect<'a>(
+    untried: &mut Vec<&'a NodeEndpoint>,
+    limit: Duration,
+    verb: &Verb,
+    errors: &mut AttemptErrors,
+) -> Result<Option<(&'a NodeEndpoint, OpenEndpoint)>, Failure> {
+    let First { opened, closed } = first(untried.iter().map(|it| it.open(limit))).await;
+    let mut tried: Vec<usize> = closed.iter().map(|(index, _)| *index).collect();
+    for (index, error) in closed {
+        errors.record(untried[index], error, verb)?;
     }
-    search.errors.into_result(endpoints, search.started.elapsed())
+    let Some((index, opened)) = opened else { return Ok(None) };
+    let endpoint = untried[index];
+    tried.push(index);
+    let remaining = (0..untried.len()).filter(|index| !tried.contains(index));
+    *untried = remaining.map(|index| untried[index]).collect();
+    Ok(Some((endpoint, opened)))
 }
 
 /// Prints any buffered output, and returns the exit status.
@@ -179,144 +220,6 @@ fn closed_stdout_result(verb: &Verb) -> Result<u8, Failure> {
         return Err(Failure::new(Code::Internal, message, "check the command that reads it"));
     }
     Ok(exit::DONE)
-}
-
-/// Which nodes a [`Search`] may still send the command to.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RetryState {
-    /// Only a node that has a quorum. No node has been skipped in this round.
-    SeekingQuorum,
-    /// Only a node that has a quorum. This round has skipped a node because it had none.
-    SkippedNode,
-    /// Any reachable node, whether or not it has a quorum.
-    AnyNode,
-    /// No node, because the user has pressed Ctrl-C.
-    Interrupted,
-}
-
-impl RetryState {
-    /// Returns whether to skip nodes that have no quorum.
-    fn wants_quorum(self) -> bool {
-        matches!(self, RetryState::SeekingQuorum | RetryState::SkippedNode)
-    }
-}
-
-/// Tries the endpoints in rounds until the request times out. Each round tries every endpoint once.
-struct Search<'a> {
-    endpoints: &'a [NodeEndpoint],
-    /// The endpoints not yet tried in this round.
-    waiting: Vec<&'a NodeEndpoint>,
-    started: Instant,
-    timeout: Duration,
-    retries: RetryPeriod,
-    state: RetryState,
-    backoff: Backoff,
-    errors: AttemptErrors,
-}
-
-impl<'a> Search<'a> {
-    fn new(endpoints: &'a [NodeEndpoint], request: &ParsedCommand) -> Search<'a> {
-        let prefers_quorum = request.verb.needs_quorum() || request.verb.is_batch();
-        let wants_quorum = prefers_quorum && endpoints.len() > 1;
-        Search {
-            endpoints,
-            waiting: endpoints.iter().collect(),
-            started: Instant::now(),
-            timeout: request.timeout,
-            retries: RetryPeriod::default(),
-            state: if wants_quorum { RetryState::SeekingQuorum } else { RetryState::AnyNode },
-            backoff: Backoff::default(),
-            errors: AttemptErrors::default(),
-        }
-    }
-
-    /// Returns the time that is left for further attempts.
-    fn left(&self) -> Duration {
-        let left = self.timeout.saturating_sub(self.started.elapsed());
-        if self.errors.may_be_applied { left.min(self.retries.left()) } else { left }
-    }
-
-    /// Records why `endpoint` did not run the command. Fails if no other endpoint may be tried.
-    fn skip(
-        &mut self,
-        endpoint: &NodeEndpoint,
-        why: SkipReason,
-        verb: &Verb,
-    ) -> Result<(), Failure> {
-        let error = match why {
-            SkipReason::Closed(error) => error,
-            SkipReason::NoQuorum => {
-                self.state = RetryState::SkippedNode;
-                AskError::Unreachable("it has no quorum".to_owned())
-            }
-        };
-        self.errors.record(endpoint, error, verb)
-    }
-
-    /// Connects to the next endpoint. Returns `None` if the search has given up or was interrupted.
-    async fn next(
-        &mut self,
-        verb: &Verb,
-    ) -> Result<Option<(&'a NodeEndpoint, OpenEndpoint)>, Failure> {
-        loop {
-            let left = self.left();
-            if left.is_zero() {
-                return Ok(None);
-            }
-            let dials = self.waiting.iter().map(|it| it.open(left));
-            let Some(First { opened, closed }) = unless_interrupted(first(dials)).await else {
-                self.state = RetryState::Interrupted;
-                return Ok(None);
-            };
-            let mut tried: Vec<usize> = closed.iter().map(|(index, _)| *index).collect();
-            for (index, error) in closed {
-                self.errors.record(self.waiting[index], error, verb)?;
-            }
-            if let Some((index, opened)) = opened {
-                let endpoint = self.waiting[index];
-                tried.push(index);
-                self.waiting = others(std::mem::take(&mut self.waiting), &tried);
-                return Ok(Some((endpoint, opened)));
-            }
-            if !self.next_round(verb).await {
-                return Ok(None);
-            }
-        }
-    }
-
-    /// Backs off and starts the next round. Returns false if the search should give up.
-    async fn next_round(&mut self, verb: &Verb) -> bool {
-        let wait = self.backoff.next_wait();
-        let elapsed = self.started.elapsed();
-        self.errors.end_round();
-        self.waiting = self.endpoints.iter().collect();
-        if self.state == RetryState::SkippedNode {
-            // After half the timeout, stop skipping nodes that have no quorum. Such a node can hold
-            // the request until a leader is elected, or return an error that explains the outage.
-            //
-            // For `paxos batch`, stop skipping them after the first round. The batch may consist of
-            // local reads, which need no quorum.
-            if verb.is_batch() || elapsed + wait >= self.timeout / 2 {
-                self.state = RetryState::AnyNode;
-                return true;
-            }
-            self.state = RetryState::SeekingQuorum;
-        } else {
-            let is_denied_by_all = self.errors.latest().denied == self.endpoints.len();
-            // Do not start a new round just before the deadline. Its connection attempts would time
-            // out, and those timeouts would replace the more useful errors collected so far.
-            let is_late = elapsed + wait + ROUND_MIN >= self.timeout;
-            let is_refused = self.errors.refusal.is_some();
-            if !verb.accesses_data() || is_denied_by_all || is_late || is_refused {
-                return false;
-            }
-        }
-        if unless_interrupted(tokio::time::sleep(wait)).await.is_none() {
-            self.state = RetryState::Interrupted;
-            return false;
-        }
-        true
-    }
 }
 
 /// Runs `work`, or returns `None` if the user presses Ctrl-C first. Used only while no remote
@@ -339,12 +242,6 @@ async fn interrupt() {
     signal.recv().await;
 }
 
-/// The endpoints that were not tried yet.
-fn others<'a>(endpoints: Vec<&'a NodeEndpoint>, tried: &[usize]) -> Vec<&'a NodeEndpoint> {
-    let endpoints = endpoints.into_iter().enumerate();
-    endpoints.filter(|(index, _)| !tried.contains(index)).map(|(_, endpoint)| endpoint).collect()
-}
-
 /// Removes a large or non-UTF-8 value from the request's arguments, so that it can be sent on
 /// standard input.
 fn take_value(verb: &mut Verb) -> Option<Bytes> {
@@ -360,6 +257,8 @@ struct RoundErrors {
     reasons: Vec<String>,
     /// How many endpoints denied access.
     denied: usize,
+    /// Whether a node was skipped because it had no quorum.
+    has_skipped: bool,
 }
 
 /// The errors collected from the endpoints.
@@ -370,6 +269,8 @@ struct AttemptErrors {
     previous: RoundErrors,
     /// Whether an attempt in any round may have applied the write.
     may_be_applied: bool,
+    /// Limits the retries of a write that may have been applied.
+    retries: RetryPeriod,
     /// The message of the last response that left the write's outcome unknown.
     unknown: Option<String>,
     /// The buffered response of the last node that had no quorum.
@@ -377,6 +278,63 @@ struct AttemptErrors {
 }
 
 impl AttemptErrors {
+    /// Returns the time that is left for further attempts.
+    fn time_left(&self, started: Instant, timeout: Duration) -> Duration {
+        let left = timeout.saturating_sub(started.elapsed());
+        if self.may_be_applied { left.min(self.retries.left()) } else { left }
+    }
+
+    /// Returns the exit status if an attempt has ended the command. If the command may be sent
+    /// again, records the attempt's error and returns `None`.
+    fn exit_after(
+        &mut self,
+        outcome: AttemptOutcome,
+        endpoint: &NodeEndpoint,
+        verb: &Verb,
+        has_id: bool,
+    ) -> Result<Option<u8>, Failure> {
+        match outcome {
+            AttemptOutcome::Exit(exit) => return Ok(Some(exit)),
+            AttemptOutcome::StdoutClosed => return closed_stdout_result(verb).map(Some),
+            AttemptOutcome::Failed(exit, response) if exit == Code::NoQuorum.exit() => {
+                self.refusal = Some(response);
+            }
+            AttemptOutcome::Failed(exit, response) => match response.failure() {
+                Some(failure) if has_id && is_inconclusive(exit, self.may_be_applied) => {
+                    self.may_be_applied = true;
+                    self.unknown = Some(failure.message);
+                }
+                _ => return Ok(Some(finish(response, exit))),
+            },
+            AttemptOutcome::Lost { reason, was_shown } => {
+                let reason = format!("{}: {reason}", endpoint.name());
+                if was_shown || !verb.is_retryable() {
+                    return Err(lost(&reason, verb.is_write()));
+                }
+                self.may_be_applied |= verb.is_write();
+                self.current.reasons.push(reason);
+            }
+        }
+        Ok(None)
+    }
+
+    /// Records why `endpoint` did not run the command. Fails if no other endpoint may be tried.
+    fn skip(
+        &mut self,
+        endpoint: &NodeEndpoint,
+        why: SkipReason,
+        verb: &Verb,
+    ) -> Result<(), Failure> {
+        let error = match why {
+            SkipReason::Closed(error) => error,
+            SkipReason::NoQuorum => {
+                self.current.has_skipped = true;
+                AskError::Unreachable("it has no quorum".to_owned())
+            }
+        };
+        self.record(endpoint, error, verb)
+    }
+
     /// Records an endpoint's error. Fails if the command must not be tried on another endpoint.
     fn record(
         &mut self,
@@ -426,7 +384,7 @@ impl AttemptErrors {
         if self.may_be_applied { Err(self.unknown_outcome()) } else { Ok(Code::Interrupted.exit()) }
     }
 
-    /// Ends a search in which no node ran the command. Prints a node's own "no quorum" error if
+    /// Ends a command that no node has run. Prints a node's own "no quorum" error if
     /// there is one, unless the write may have been applied.
     fn into_result(mut self, endpoints: &[NodeEndpoint], tried: Duration) -> Result<u8, Failure> {
         match self.refusal.take() {

@@ -41,6 +41,7 @@ use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::found::Facts;
 use crate::facts::placement::homes::record_directories;
 use crate::facts::placement::host_records::record_hosts;
+use crate::facts::sidecars::Sidecar;
 use crate::facts::state::ClusterState;
 use crate::host::program::Program;
 use crate::host::wait::in_parallel;
@@ -78,6 +79,8 @@ pub struct Deployer<'a> {
     faults: Vec<Failure>,
     /// Nodes that were restarted at their new addresses.
     pub(crate) moved: BTreeSet<String>,
+    /// The sidecars by name, with the changes that earlier steps have made to their records.
+    sidecars: BTreeMap<String, Sidecar>,
     /// The revision at which a restored cluster should continue, if the operator specified it.
     revision: Option<u64>,
 }
@@ -142,6 +145,7 @@ pub fn apply(
         failed: BTreeMap::new(),
         faults: Vec::new(),
         moved: BTreeSet::new(),
+        sidecars: BTreeMap::new(),
         revision,
     };
     let path = deployer.execute(steps, exclusive.as_ref(), on_step);
@@ -254,8 +258,8 @@ impl<'a> Deployer<'a> {
     /// Executes a step. If the deployment can continue without the nodes on which the step fails,
     /// returns the outcome for each node.
     ///
-    /// Returns `Err` if the whole deployment must stop. For example, after a failed restart, the
-    /// next node must not be stopped.
+    /// An `Err` from a node's step stops the whole deployment. For example, after a failed restart,
+    /// the next node must not be stopped. `deploy_sidecars` handles the errors of sidecars.
     #[deny(clippy::wildcard_enum_match_arm, reason = "every kind of step must be executed")]
     fn execute_step(
         &mut self,
@@ -323,7 +327,7 @@ impl<'a> Deployer<'a> {
             Action::RemoveMember => names.try_for_each(|name| self.remove_member(name))?,
             Action::Retire { purge } => names.try_for_each(|name| self.retire(name, *purge))?,
             Action::RevokeKey => names.try_for_each(|name| self.revoke_removed(name, on_step))?,
-            Action::Sidecar(..) => unreachable!("`execute` passes these to `deploy_sidecars`"),
+            Action::Sidecar(sidecar, action, _) => self.change_sidecar(sidecar, action, on_step)?,
         }
         Ok(outcomes)
     }

@@ -81,13 +81,11 @@ impl Deployer<'_> {
         compare_lists(&node.name, &self.facts.nodes[&node.name].lists, &now)
     }
 
-    /// Checks the sidecar's entries that `action` is about to overwrite. `steps` is the list of
-    /// steps that `action` belongs to.
+    /// Checks the sidecar's entries that `action` is about to overwrite.
     pub(super) fn check_sidecar_step(
         &self,
         sidecar: &Sidecar,
         action: &SidecarAction,
-        steps: &[Step],
     ) -> Result<(), Failure> {
         let name = sidecar.name();
         let facts = self.facts.sidecars.iter().flatten().find(|one| one.sidecar.name() == name);
@@ -107,7 +105,7 @@ impl Deployer<'_> {
                 let mut expected = planned.clone();
                 let now = read()?;
                 let actions = || {
-                    let all = steps.iter().filter_map(Step::of_sidecar);
+                    let all = self.plan.steps.iter().filter_map(Step::of_sidecar);
                     all.filter(|(of, _)| of.name() == name).map(|(_, action)| action)
                 };
                 // An earlier step of this plan may already have changed the users. So accept the

@@ -39,7 +39,6 @@ impl Deployer<'_> {
     ) -> Result<(), Failure> {
         let mut failed_restart = None;
         let mut pause = Duration::ZERO;
-        let all_steps = steps;
         // Each chunk holds consecutive steps of one sidecar that are all urgent or all not urgent.
         for steps in
             steps.chunk_by(|one, next| one.nodes == next.nodes && is_urgent(one) == is_urgent(next))
@@ -52,7 +51,6 @@ impl Deployer<'_> {
             }
             let Some((sidecar, _)) = steps[0].of_sidecar() else { continue };
             let name = sidecar.name();
-            let mut sidecar = sidecar.clone();
             let faults = self.faults.len();
             let mut actions = steps.iter().filter_map(|step| Some(step.of_sidecar()?.1));
             if let Some(Start { setup, runs: true }) = actions.find(|it| matches!(it, Start { .. }))
@@ -75,9 +73,8 @@ impl Deployer<'_> {
                     continue;
                 }
                 on_step(&step.to_string())?;
-                let checked = self.check_sidecar_step(&sidecar, action, all_steps);
-                match checked.and_then(|()| self.run_sidecar_step(&mut sidecar, action, on_step)) {
-                    Ok(()) => continue,
+                match self.execute_step(step, on_step) {
+                    Ok(_) => continue,
                     Err(failure) if failure.code == Code::Interrupted => return Err(failure),
                     Err(failure) if matches!(action, SendProgram(_) | Certify(_)) => {
                         self.faults.push(skipping(steps, failure));
@@ -96,7 +93,7 @@ impl Deployer<'_> {
             }
             // An unchanged number of faults means that all of this sidecar's steps succeeded.
             if faults == self.faults.len() && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
-                self.forget(&sidecar);
+                self.forget(sidecar);
             }
         }
         Ok(())
@@ -130,12 +127,14 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    fn run_sidecar_step(
+    pub(super) fn change_sidecar(
         &mut self,
-        sidecar: &mut Sidecar,
+        planned: &Sidecar,
         action: &SidecarAction,
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
+        self.check_sidecar_step(self.sidecars.get(planned.name()).unwrap_or(planned), action)?;
+        let sidecar = self.sidecars.entry(planned.name().into()).or_insert_with(|| planned.clone());
         let cluster = self.cluster;
         let keys = self.issuer.keys();
         match action {

@@ -3,12 +3,14 @@
 
 use super::backup::restore;
 use super::deploy::{Invocation, deploy, raise, rollback, upgrade};
-use super::lifecycle::restart;
+use super::lifecycle::{restart, stop_nodes, stop_with_sidecars};
 use super::recover;
 use super::reply::Reply;
 use super::scale::scale_to;
+use super::start::start;
 use crate::keys::KeysCommand;
 use crate::{exit, output};
+use paxos_ssh_controller::apply::deploy::sidecar_control::is_sidecar;
 use paxos_ssh_controller::apply::nodes::wait_until_serving;
 use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::apply::runs::resume::{
@@ -61,6 +63,11 @@ fn complete(
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })
         }
         Operation::Restart(nodes) => restart(cluster, &nodes, given.format),
+        Operation::Start(nodes) => when_serving(start(cluster, &nodes, given.format)?, cluster),
+        Operation::Stop(names) if names.iter().any(|name| is_sidecar(name)) => {
+            stop_with_sidecars(cluster, names, given.format)
+        }
+        Operation::Stop(nodes) => stop_nodes(cluster, &nodes, given),
         Operation::Restore { file, revision } => {
             restore(cluster, &file, Invocation { revision, ..given }, false)
         }

@@ -58,6 +58,10 @@ pub enum Operation {
     Scale(usize),
     /// Restarts these nodes, or all if the list is empty.
     Restart(Vec<String>),
+    /// Starts these nodes, or all if the list is empty.
+    Start(Vec<String>),
+    /// Stops these nodes or these sidecars, or all nodes if the list is empty.
+    Stop(Vec<String>),
     Restore {
         file: PathBuf,
         revision: Option<u64>,
@@ -95,9 +99,9 @@ pub enum Operation {
     Renew(Vec<String>),
 }
 
-/// Returns whether the command `verb` can be resumed. Commands that cannot be resumed write a
-/// journal too, but only for auditing.
-pub(super) fn is_resumable(verb: &str) -> bool {
+/// Returns whether `resume` may choose a run of the command `verb` by itself. It never chooses a
+/// start or a stop, because the operator may no longer want it.
+pub(super) fn is_resumed_by_default(verb: &str) -> bool {
     let others =
         ["deploy", "upgrade", "rollback", "raise", "scale", "restart", "restore", "recover"];
     verb.starts_with(KEYS) || others.contains(&verb)
@@ -114,6 +118,8 @@ impl Operation {
             Self::Raise(_) => "raise",
             Self::Scale(_) => "scale",
             Self::Restart(_) => "restart",
+            Self::Start(_) => "start",
+            Self::Stop(_) => "stop",
             Self::Restore { .. } => "restore",
             Self::Recover { .. } => "recover",
             Self::RotateCa { .. } | Self::RotateNode { .. } | Self::RenewAll(_) => "keys rotate",
@@ -137,7 +143,9 @@ impl Operation {
             }
             Self::Raise(version) => version.iter().map(u16::to_string).collect(),
             Self::Scale(voters) => vec![voters.to_string()],
-            Self::Restart(args) | Self::Renew(args) => args.clone(),
+            Self::Restart(args) | Self::Start(args) | Self::Stop(args) | Self::Renew(args) => {
+                args.clone()
+            }
             Self::Restore { file, revision } => {
                 [text(file)].into_iter().chain(flag(revision)).collect()
             }
@@ -178,6 +186,8 @@ impl Operation {
             "raise" => Self::Raise(arg(0).parse().ok()),
             "scale" => Self::Scale(arg(0).parse().map_err(|_| missing("voter count"))?),
             "restart" => Self::Restart(run.words.clone()),
+            "start" => Self::Start(run.words.clone()),
+            "stop" => Self::Stop(run.words.clone()),
             "restore" => {
                 Self::Restore { file: path(0).ok_or_else(|| missing("backup path"))?, revision }
             }
@@ -287,7 +297,7 @@ mod tests {
         let check = |operation: Operation, verb: &str, args: &[&str]| {
             assert_eq!((operation.verb(), operation.args()), (verb, owned(args)));
             assert_eq!(read(verb, args).unwrap(), operation);
-            assert!(is_resumable(verb), "{verb}");
+            assert_eq!(is_resumed_by_default(verb), !["start", "stop"].contains(&verb), "{verb}");
         };
         let remove = owned(&["n4", "n5"]);
         let replace = owned(&["n2"]);
@@ -305,6 +315,8 @@ mod tests {
         check(Raise(Some(3)), "raise", &["3"]);
         check(Scale(5), "scale", &["5"]);
         check(Restart(owned(&["n1"])), "restart", &["n1"]);
+        check(Start(owned(&["n1"])), "start", &["n1"]);
+        check(Stop(owned(&["n1"])), "stop", &["n1"]);
         let revision = Some(9);
         check(Restore { file: "/b".into(), revision }, "restore", &["/b", "--revision=9"]);
         let recover = Recover { from: "n1".into(), lost: owned(&["n2", "n3"]), revision };
@@ -326,7 +338,7 @@ mod tests {
 
     #[test]
     fn a_run_without_its_arguments_or_of_another_verb_is_refused() {
-        for verb in ["scale", "restore", "recover", "keys rotate", "stop"] {
+        for verb in ["scale", "restore", "recover", "keys rotate", "kill"] {
             assert!(read(verb, &[]).is_err(), "{verb}");
         }
     }

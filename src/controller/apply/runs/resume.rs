@@ -4,7 +4,7 @@
 //! restart is the exception. The hosts do not record whether the run has restarted them, so the
 //! progress of a restart is read from the journal.
 
-use super::operation::{DeployOptions, KEYS, Operation, RENEW, REPEAT_HINT, is_resumable};
+use super::operation::{DeployOptions, KEYS, Operation, RENEW, REPEAT_HINT, is_resumed_by_default};
 use super::superseded::{Leftovers, unfinished_runs};
 use crate::apply::deploy::restore::is_begun;
 use crate::apply::deploy::upgrade::previous;
@@ -63,7 +63,7 @@ pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     if verb == REPAIR {
         let args = format!("{REPAIR} -i {}", shell_words::quote(&file));
         format!("repeat it: {}", Command::CtlWithInventory(&args))
-    } else if is_resumable(verb) {
+    } else if is_resumed_by_default(verb) {
         let args = format!("resume {run} -i {}", shell_words::quote(&file));
         format!("continue with: {}", Command::CtlWithInventory(&args))
     } else {
@@ -76,7 +76,7 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
     Failure::new(Code::Internal, format!("cannot read {what}: {error}"), hint)
 }
 
-/// Returns the newest run of a command that can be resumed. `runs` must be sorted newest first.
+/// Returns the newest run that `resume` may choose by itself. `runs` must be sorted newest first.
 ///
 /// Certificate renewals may run on a schedule, so a renewal can be newer than the interrupted
 /// deployment that the user wants to resume. The search therefore skips successful renewals. It
@@ -86,7 +86,7 @@ fn last_resumable(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     runs.into_iter().find(|run| {
         let is_renewal = run.verb == RENEW;
         is_renewed |= is_renewal && run.is_done();
-        is_resumable(&run.verb) && !(is_renewal && is_renewed)
+        is_resumed_by_default(&run.verb) && !(is_renewal && is_renewed)
     })
 }
 

@@ -154,6 +154,51 @@ fn a_killed_upgrade_is_resumed_and_rolled_back() {
     println!("an upgrade was killed at {kills} of its steps");
 }
 
+/// Returns the journal that a run would have left if it had been killed in this step (counted from
+/// 1). Journals are only appended to, and each step has two lines after the run's first line.
+fn killed_in_step(journal: &str, step: usize) -> String {
+    journal.split_inclusive('\n').take(2 * step).collect()
+}
+
+/// The test kills the current `paxos-ctl`, and replaces its journal with the one that release 0.6.0
+/// had written by the same step.
+#[test]
+fn a_killed_deployment_of_release_0_6_is_resumed() {
+    const JOURNAL: &str =
+        include_str!("../../library/release_0_6/keys/runs/20270105T135445.727960Z.jsonl");
+    const INSTALL_NODE2: usize = 7;
+    let _permit = permit::ordinary();
+    let cluster = undeployed_cluster();
+    let ctl = Controller::new(&cluster);
+    assert!(ctl.kill_at_step(&["deploy", "--yes"], INSTALL_NODE2), "the deployment finished");
+    fs::write(ctl.journals().pop().unwrap(), killed_in_step(JOURNAL, INSTALL_NODE2)).unwrap();
+    ctl.run(&["resume", "--yes"]).expect(0);
+    ctl.assert_converged(THIS_VERSION);
+}
+
+#[test]
+fn a_killed_stop_or_start_of_release_0_6_is_resumed_only_by_name() {
+    const STOP: &str =
+        include_str!("../../library/release_0_6/keys/runs/20270105T135518.924395Z.jsonl");
+    const START: &str =
+        include_str!("../../library/release_0_6/keys/runs/20270105T135521.054291Z.jsonl");
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    let ctl = Controller::new(&cluster);
+    let running = || NODES.map(|node| cluster.pid(node).is_some());
+    for (journal, starts) in [(STOP, false), (START, true)] {
+        // The copy replaces the newest journal, so it is the newest run whatever the date is.
+        let path = ctl.journals().pop().unwrap();
+        fs::write(&path, killed_in_step(journal, 1)).unwrap();
+        ctl.run(&["resume", "--yes"]).expect(NOT_FOUND);
+        assert_eq!(running(), [!starts; 3]);
+        let run_id = path.file_stem().unwrap().to_str().unwrap();
+        ctl.run(&["resume", run_id, "--yes"]).expect(0);
+        assert_eq!(running(), [starts; 3]);
+    }
+    ctl.assert_converged(THIS_VERSION);
+}
+
 /// Release 0.6.0 wrote the stored journal. It had restarted node1, and was killed at node3.
 #[test]
 fn a_killed_restart_of_release_0_6_is_resumed() {

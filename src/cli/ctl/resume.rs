@@ -3,7 +3,7 @@
 
 use super::backup::restore;
 use super::deploy::{Invocation, deploy, raise, rollback, upgrade};
-use super::lifecycle::{restart, stop_nodes, stop_with_sidecars};
+use super::lifecycle::{restart, start_with_sidecars, stop_nodes, stop_with_sidecars};
 use super::recover;
 use super::reply::Reply;
 use super::scale::scale_to;
@@ -56,10 +56,10 @@ fn complete(
         Operation::Rollback { .. } => when_serving(rollback(cluster, given)?, cluster),
         Operation::Raise(version) => raise(cluster, given, version),
         Operation::Scale(voters) => scale_to(cluster, given, voters),
-        // Every node has been restarted already. Do not call `restart`, which treats an empty list
+        // Everything has been restarted already. Do not call `restart`, which treats an empty list
         // as "all nodes".
-        Operation::Restart(nodes) if nodes.is_empty() => {
-            let text = "all nodes were already restarted\n".to_owned();
+        Operation::Restart(names) | Operation::RestartSidecars(names) if names.is_empty() => {
+            let text = "all of them were already restarted\n".to_owned();
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })
         }
         Operation::Restart(nodes) => restart(cluster, &nodes, given.format),
@@ -68,6 +68,10 @@ fn complete(
             stop_with_sidecars(cluster, names, given.format)
         }
         Operation::Stop(nodes) => stop_nodes(cluster, &nodes, given),
+        Operation::StartSidecars(names) => start_with_sidecars(cluster, names, false, given.format),
+        Operation::RestartSidecars(names) => {
+            start_with_sidecars(cluster, names, true, given.format)
+        }
         Operation::Restore { file, revision } => {
             restore(cluster, &file, Invocation { revision, ..given }, false)
         }

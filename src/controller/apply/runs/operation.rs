@@ -62,6 +62,8 @@ pub enum Operation {
     Start(Vec<String>),
     /// Stops these nodes or these sidecars, or all nodes if the list is empty.
     Stop(Vec<String>),
+    StartSidecars(Vec<String>),
+    RestartSidecars(Vec<String>),
     Restore {
         file: PathBuf,
         revision: Option<u64>,
@@ -100,7 +102,7 @@ pub enum Operation {
 }
 
 /// Returns whether `resume` may choose a run of the command `verb` by itself. It never chooses a
-/// start or a stop, because the operator may no longer want it.
+/// start, a stop or a restart of sidecars, because the operator may no longer want it.
 pub(super) fn is_resumed_by_default(verb: &str) -> bool {
     let others =
         ["deploy", "upgrade", "rollback", "raise", "scale", "restart", "restore", "recover"];
@@ -120,6 +122,8 @@ impl Operation {
             Self::Restart(_) => "restart",
             Self::Start(_) => "start",
             Self::Stop(_) => "stop",
+            Self::StartSidecars(_) => "start-sidecars",
+            Self::RestartSidecars(_) => "restart-sidecars",
             Self::Restore { .. } => "restore",
             Self::Recover { .. } => "recover",
             Self::RotateCa { .. } | Self::RotateNode { .. } | Self::RenewAll(_) => "keys rotate",
@@ -146,6 +150,7 @@ impl Operation {
             Self::Restart(args) | Self::Start(args) | Self::Stop(args) | Self::Renew(args) => {
                 args.clone()
             }
+            Self::StartSidecars(names) | Self::RestartSidecars(names) => names.clone(),
             Self::Restore { file, revision } => {
                 [text(file)].into_iter().chain(flag(revision)).collect()
             }
@@ -188,6 +193,8 @@ impl Operation {
             "restart" => Self::Restart(run.words.clone()),
             "start" => Self::Start(run.words.clone()),
             "stop" => Self::Stop(run.words.clone()),
+            "start-sidecars" => Self::StartSidecars(run.words.clone()),
+            "restart-sidecars" => Self::RestartSidecars(run.words.clone()),
             "restore" => {
                 Self::Restore { file: path(0).ok_or_else(|| missing("backup path"))?, revision }
             }
@@ -297,7 +304,9 @@ mod tests {
         let check = |operation: Operation, verb: &str, args: &[&str]| {
             assert_eq!((operation.verb(), operation.args()), (verb, owned(args)));
             assert_eq!(read(verb, args).unwrap(), operation);
-            assert_eq!(is_resumed_by_default(verb), !["start", "stop"].contains(&verb), "{verb}");
+            let needs_name =
+                ["start", "stop", "start-sidecars", "restart-sidecars"].contains(&verb);
+            assert_eq!(is_resumed_by_default(verb), !needs_name, "{verb}");
         };
         let remove = owned(&["n4", "n5"]);
         let replace = owned(&["n2"]);
@@ -317,6 +326,8 @@ mod tests {
         check(Restart(owned(&["n1"])), "restart", &["n1"]);
         check(Start(owned(&["n1"])), "start", &["n1"]);
         check(Stop(owned(&["n1"])), "stop", &["n1"]);
+        check(StartSidecars(owned(&["sidecar@a"])), "start-sidecars", &["sidecar@a"]);
+        check(RestartSidecars(owned(&["sidecar@a"])), "restart-sidecars", &["sidecar@a"]);
         let revision = Some(9);
         check(Restore { file: "/b".into(), revision }, "restore", &["/b", "--revision=9"]);
         let recover = Recover { from: "n1".into(), lost: owned(&["n2", "n3"]), revision };

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 /// Returns the operation that completes `run`. Fails if the run cannot be resumed.
 ///
-/// A restart lists only the nodes that have not been restarted yet, so its list may be empty.
+/// A restart lists only what has not been restarted yet, so its list may be empty.
 pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Operation, Failure> {
     if run.verb == REPAIR {
         // A repair must show its plan again, and `keys resume` would continue a paused rotation.
@@ -49,6 +49,7 @@ pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Operation, Failure> {
             Operation::Rollback { program, binary }
         }
         Operation::Restart(_) => Operation::Restart(left_to_restart(cluster, run)?),
+        Operation::RestartSidecars(_) => Operation::RestartSidecars(left_to_restart(cluster, run)?),
         // Once the state file records the backup, an ordinary deployment completes a restore.
         Operation::Restore { .. } if is_begun(cluster)? => {
             Operation::Deploy(DeployOptions::resumed(&[]))
@@ -225,14 +226,14 @@ pub fn run_to_resume(cluster: &Cluster, names: &[String]) -> Result<Run, Failure
     Ok(run)
 }
 
-/// Returns the nodes that an interrupted restart did not finish.
+/// Returns the nodes or sidecars that an interrupted restart did not finish.
 fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure> {
     let lines = journal::lines(&cluster.keys_dir, &run.id);
     let lines =
         lines.map_err(|error| unreadable(&format!("the journal of run {}", run.id), &error))?;
     let done = journal::done_steps(&lines);
     let mut left = if run.words.is_empty() { cluster.node_names() } else { run.words.clone() };
-    left.retain(|node| !done.contains(&restart_step(node).as_str()));
+    left.retain(|name| !done.contains(&restart_step(name).as_str()));
     Ok(left)
 }
 

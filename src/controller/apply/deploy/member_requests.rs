@@ -336,28 +336,17 @@ impl NodeManager<'_> {
         what: &str,
         is_done: impl Fn(&StatusReport) -> bool,
     ) -> Result<(), Failure> {
-        let mut reached = None;
-        loop {
-            let before = reached;
-            let poll = || -> Result<Option<bool>, Failure> {
-                let responses = self.client.query(&[node], QUERY_TIMEOUT);
-                let Some(status) = responses.values().flatten().next() else { return Ok(None) };
-                let received =
-                    status.snapshot_transfer.as_ref().map(|t| (t.slot, t.received_bytes));
-                reached = Some((status.chosen_slot, status.applied_slot, received));
-                let is_done = is_done(status);
-                Ok((is_done || (before.is_some() && reached != before)).then_some(is_done))
-            };
-            match poll_unless_stopped(STOP_GRACE, STALL_TIMEOUT, POLL_INTERVAL, poll)? {
-                Some(true) => return Ok(()),
-                // The node has made progress, so restart the stall timeout.
-                Some(false) => {}
-                // The first round only recorded a status to compare with.
-                None if before.is_none() && reached.is_some() => {}
-                None => break,
-            }
-        }
-        let slot = reached.map_or(0, |(chosen, ..)| chosen);
+        let mut progress = (0, 0, None);
+        let poll = || {
+            let responses = self.client.query(&[node], QUERY_TIMEOUT);
+            let Some(status) = responses.values().flatten().next() else { return Some(progress) };
+            let received = status.snapshot_transfer.as_ref().map(|t| (t.slot, t.received_bytes));
+            progress = (status.chosen_slot, status.applied_slot, received);
+            (!is_done(status)).then_some(progress)
+        };
+        let Err((slot, ..)) = poll_while_advancing(STALL_TIMEOUT, POLL_INTERVAL, poll)? else {
+            return Ok(());
+        };
         let message =
             format!("{} did not {what}: stuck at slot {slot} for {STALL_TIMEOUT:?}", node.name);
         let hint = ctl_hint!("check its log: {}; then retry", "logs" + node.name);

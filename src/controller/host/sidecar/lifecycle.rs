@@ -151,7 +151,12 @@ pub(super) fn stop_process(paths: &SidecarPaths) -> Result<(), HostError> {
     if let Some((systemd, unit)) = under_systemd(paths.into())
         && context(paths, "stop it", systemd.is_ours(&unit))?
     {
-        context(paths, "stop it", systemd.stop(&unit))?;
+        match systemd.stop(&unit) {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
+                return service::kill(paths.into());
+            }
+            stopped => context(paths, "stop it", stopped)?,
+        }
     }
     service::halt(paths.into(), Halt::Gently)?;
     service::kill(paths.into())

@@ -232,10 +232,11 @@ impl<'a> Deployer<'a> {
     /// Returns the step without the nodes that have failed, unless nothing is left of it.
     fn without_failed(&self, step: &Step) -> Option<Step> {
         // A node that has failed may still run, and must then find the other members.
-        if step.action == Action::SendAddresses {
-            return Some(step.clone());
-        }
-        step.without(&Vec::from_iter(self.failed.keys()))
+        let needs_addresses = |name: &&String| {
+            step.action == Action::SendAddresses
+                && self.facts.nodes.get(*name).is_some_and(|it| it.log || it.genesis_waiting)
+        };
+        step.without(&Vec::from_iter(self.failed.keys().filter(|name| !needs_addresses(name))))
     }
 
     fn execute_steps(&mut self, steps: &[Step], on_step: StepCallback<'_>) -> Result<(), Failure> {

@@ -134,10 +134,10 @@ impl Drop for ChildGuard {
 }
 
 /// Returns a path in the directory of the programs that Cargo built with the running test. The test
-/// program itself is in `deps`, one level below.
+/// program itself is below that directory, in `build/PACKAGE/HASH/out`.
 fn build_path(name: &str) -> PathBuf {
     let test_program = std::env::current_exe().expect("the test program has a path");
-    test_program.ancestors().nth(2).expect("the test is in a build directory").join(name)
+    test_program.ancestors().nth(5).expect("the test is in a build directory").join(name)
 }
 
 /// Returns the path of a stripped `paxos-ctl`, or of the original if `strip` is missing. Debug

@@ -26,8 +26,8 @@ const TEXT_BYTES_MAX: usize = 4 * FILE_BYTES_MAX as usize;
 /// inventory group takes two levels, so groups can be nested thirty deep.
 pub const DEPTH_MAX: usize = 64;
 
-/// Deserialises a document whose errors need no line numbers. A quoted number or boolean is accepted
-/// where one is expected, because tools that rewrite YAML often add quotes.
+/// Deserialises a document whose errors need no line numbers. A quoted number or boolean is
+/// accepted where one is expected, because tools that rewrite YAML often add quotes.
 pub fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, serde_saphyr::Error> {
     let options = serde_saphyr::options! { coerce_quoted_scalars: true };
     serde_saphyr::from_str_with_options(text, options)

@@ -6,12 +6,12 @@
 //! hexadecimal bytes such as `\xE9`, so a shell's `printf '%b'` restores the original bytes.
 
 use std::fmt::Write;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
 
 /// Escapes a key or a name. Combining accents are escaped too. Otherwise, `e` followed by a
 /// combining accent would look the same as `é`, although they are different keys.
 pub fn visible(bytes: &[u8]) -> String {
-    // `escape_debug` yields a single character only if the character is printable by itself.
-    shown(bytes, |character| is_plain(character) || character.escape_debug().len() == 1)
+    shown(bytes, is_printable)
 }
 
 /// Reverses [`visible`]. Returns `None` if `shown` is not the escaped form of a UTF-8 string.
@@ -37,7 +37,7 @@ pub fn from_visible(shown: &str) -> Option<String> {
 /// Escapes a value. Unlike `visible`, this keeps combining accents and vowel signs, so that text in
 /// languages such as Hindi and Thai stays readable.
 pub fn visible_value(bytes: &[u8]) -> String {
-    shown(bytes, |character| is_plain(character) || is_visible_after_letter(character))
+    shown(bytes, |character| is_printable(character) || is_combining_mark(character))
 }
 
 /// Escapes and truncates user input so that it can be quoted in a message.
@@ -108,17 +108,13 @@ fn escape(bytes: &[u8], shown: &mut String) {
     }
 }
 
-fn is_plain(character: char) -> bool {
-    matches!(character, ' '..='~')
+fn is_printable(character: char) -> bool {
+    // `escape_debug` yields a single character only if the character is printable by itself.
+    matches!(character, ' '..='~') || character.escape_debug().len() == 1
 }
 
-/// Returns whether `character` is printable or a combining mark, by checking that
-/// `str::escape_debug` leaves it unchanged. That method escapes a combining mark at the start of a
-/// string, so the check puts the letter `a` in front of the character.
-fn is_visible_after_letter(character: char) -> bool {
-    let mut pair = [b'a'; 5];
-    let length = 1 + character.encode_utf8(&mut pair[1..]).len();
-    std::str::from_utf8(&pair[..length]).is_ok_and(|pair| pair.escape_debug().count() == 2)
+fn is_combining_mark(character: char) -> bool {
+    character.general_category_group() == GeneralCategoryGroup::Mark
 }
 
 #[cfg(test)]

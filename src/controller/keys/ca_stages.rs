@@ -21,8 +21,9 @@ use paxos_ssh_interface::transport::pki::identity;
 use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
 use std::fs::{self, File};
 
-/// The file with the new CA's public key, once the rotation has listed the users whom its next
-/// stage locks out.
+/// The file that records that a rotation has paused. A rotation pauses before a stage that would
+/// lock users out, and lists those users so that they can get new files first. The file holds the
+/// new CA's public key, which identifies the rotation.
 pub(crate) const PAUSED: &str = "paused";
 
 /// The stage of a CA rotation.
@@ -83,7 +84,7 @@ impl ClusterKeys {
         self.role_of(&certify::print(key)).is_some() || self.revokes(key)
     }
 
-    /// Returns whether the unfinished rotation has listed the users who need new files.
+    /// Returns whether the unfinished rotation has already paused; see [`PAUSED`].
     pub(crate) fn has_paused(&self, role: CaRole) -> Result<bool, KeysError> {
         let paused = read_key(&self.directory.join(PAUSED))?;
         let new = read_public(&self.directory, &new_ca_file(role))?;
@@ -101,8 +102,8 @@ impl ClusterKeys {
         Ok(None)
     }
 
-    /// Returns a role whose CA, according to `bundle`, another copy of the keys directory is
-    /// rotating. This copy lacks the new key, so it must not advance that rotation.
+    /// Returns a role whose CA is being rotated by another copy of the keys directory, judging by
+    /// `bundle`. This copy lacks the new key, so it must not advance that rotation.
     pub(crate) fn foreign_rotation(&self, bundle: &Bundle) -> Option<CaRole> {
         CaRole::ALL.into_iter().find(|role| {
             // Whether the bundle lists the CA that this directory has in the key file `name`.
@@ -113,32 +114,38 @@ impl ClusterKeys {
                 })
             };
             let is_rotating = |bundle: &Bundle| bundle.ca_keys(*role).count() > 1;
+            // If this copy has started the rotation, one of the two bundles lists its `.new` key.
+            let is_own =
+                || lists(bundle, new_ca_file(*role)) || lists(&self.bundle, new_ca_file(*role));
             // `bundle` might be a leftover from a rotation that this copy has already completed.
             let has_finished = || !is_rotating(&self.bundle) && lists(&self.bundle, ca_file(*role));
-            is_rotating(bundle)
-                && ![bundle, &self.bundle].into_iter().any(|it| lists(it, new_ca_file(*role)))
-                && !has_finished()
+            is_rotating(bundle) && !is_own() && !has_finished()
         })
     }
 
-    /// Returns whether the local bundle must not be delivered to a host whose bundle is
-    /// `installed`. That is the case for an unsigned merge. It is also the case if delivery would
-    /// make the node drop a CA that another copy of the keys directory is rotating, because that
-    /// copy makes the nodes drop the CA one at a time. A bundle with further revocations is urgent,
-    /// and is delivered anyway.
+    /// Returns whether the local bundle must be withheld from a host whose bundle is `installed`.
+    /// There are two cases:
+    ///
+    /// * The local bundle is a merge that has not been signed yet.
+    /// * The node would drop a CA that another copy of the keys directory is rotating. That is left
+    ///   to the other copy, which updates one node at a time. A bundle with further revocations is
+    ///   urgent, however, and is delivered anyway.
     pub(super) fn withholds_from(&self, installed: Option<&Bundle>) -> bool {
-        self.needs_merge
-            || installed.is_some_and(|installed| {
-                // Dropping a CA revokes its key, which must not count as a further revocation.
-                let mut dropping = installed.clone();
-                let cas = installed.ca_keys.iter();
-                dropping
-                    .revocations
-                    .extend(cas.map(|ca| Revocation::Fingerprint(certify::print(&ca.key))));
-                self.foreign_rotation(installed)
-                    .is_some_and(|it| self.bundle.ca_keys(it).count() == 1)
-                    && dropping.lacks_revocation_of(&self.bundle).is_none()
-            })
+        if self.needs_merge {
+            return true;
+        }
+        let Some(installed) = installed else { return false };
+        // Dropping a CA revokes its key, which must not count as a further revocation. So compare
+        // with a copy of the installed bundle in which all CAs are revoked.
+        let mut baseline = installed.clone();
+        let cas = installed.ca_keys.iter();
+        baseline.revocations.extend(cas.map(|ca| Revocation::Fingerprint(certify::print(&ca.key))));
+        // The host has two CAs for the rotated role, so a local bundle with only one drops a CA.
+        let drops_rotated_ca = self
+            .foreign_rotation(installed)
+            .is_some_and(|role| self.bundle.ca_keys(role).count() == 1);
+        let has_further_revocation = baseline.lacks_revocation_of(&self.bundle).is_some();
+        drops_rotated_ca && !has_further_revocation
     }
 
     /// Returns the current signing key for `role`. Bundles from older releases list no root key, in
@@ -221,7 +228,7 @@ impl Issuer {
         Ok(key)
     }
 
-    /// Records that the rotation has listed the users who need new files.
+    /// Records that the rotation has paused; see [`PAUSED`].
     pub(crate) fn record_pause(&self, role: CaRole) -> Result<(), KeysError> {
         let Some(new) = read_public(&self.keys.directory, &new_ca_file(role))? else {
             return Ok(());

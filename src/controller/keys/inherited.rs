@@ -73,10 +73,15 @@ pub fn bundles_in_folder(cluster: ClusterId, folder: &Path) -> Vec<Bundle> {
     all.filter(|keys| keys.cluster_id() == cluster).map(|keys| keys.bundle).collect()
 }
 
-/// Returns a new revocation for each name whose last line in `merged` is followed by another line
-/// in one of the `old` bundles. Nodes enforce only a name's last line, so a forged bundle could
-/// otherwise undo a revocation by moving an earlier line to the end.
+/// Returns a new revocation for each name on whose last revocation the bundles disagree. That is
+/// the case if the name's last line in `merged` is not its last line in an `old` bundle that has
+/// it.
+///
+/// Nodes enforce only a name's last line. Without the new revocation, a forged bundle could undo a
+/// revocation by moving an earlier line to the end.
 fn disputed_names(old: &[Bundle], merged: &[Revocation]) -> Vec<Revocation> {
+    // Collect the lines that a later line for the same name supersedes. `revoked_names` yields the
+    // newest line first.
     let mut superseded = BTreeSet::new();
     for bundle in old {
         let mut seen = BTreeSet::new();
@@ -153,7 +158,8 @@ impl Issuer {
             let merged = merged_revocations(&[own, &old]);
             self.advance(|bundle| bundle.revocations = merged)?;
         }
-        // The plan issues no certificate for an operator who had one before these revocations.
+        // These revocations may cover the operator's existing certificate. The deployment plan does
+        // not replace that certificate, so do it here if necessary.
         if self.keys.last_certificate(OPERATOR).is_some() {
             self.ensure_operator(SystemTime::now())?;
         }

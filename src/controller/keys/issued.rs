@@ -440,6 +440,7 @@ impl Issuer {
             |key: &PublicKey| self.plain_keys.iter().any(|it| it.key.key_data() == key.key_data());
         let generated = generated.filter(|key| !is_plain(key));
         prints.extend(generated.map(|key| certify::print(&key)));
+        // The cluster's own CAs are never revoked here. They must be rotated instead.
         prints.retain(|print| self.keys.role_of(print).is_none());
         wanted.extend(prints.into_iter().map(Revocation::Fingerprint));
         let known = &self.keys.bundle.revocations;

@@ -123,7 +123,7 @@ impl Issuer {
         self.signers.sign(bundle, &bundle.roots(self.keys.root()), &path)
     }
 
-    /// Writes a signed bundle as the cluster's newest.
+    /// Saves a signed bundle as the cluster's newest, and updates the files that depend on it.
     pub(super) fn adopt(&mut self, signed: &str) -> Result<(), KeysError> {
         let directory = self.keys.directory.clone();
         let is_new_root = self.pin_new_root(signed)?;

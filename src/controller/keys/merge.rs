@@ -3,9 +3,9 @@
 //! "This copy" is the local one, and a bundle's *epoch* is its version number. This module does no
 //! I/O, and expects bundles whose signatures have been verified.
 //!
-//! Revocations are merged by union. For each role, one bundle's list of CAs wins: the hosts'
-//! highest-epoch bundle that lists no revoked CA, unless this copy has changed its own list at a
-//! later epoch.
+//! Revocations are merged by union. The CAs of each role are taken from a single bundle. Normally
+//! this is the hosts' newest bundle that lists no revoked CA for the role. The local bundle is used
+//! instead if this copy has changed the role's CAs at a later epoch.
 
 use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, fingerprint};
 use paxos_ssh_interface::transport::pki::revocations::merged_revocations;
@@ -63,27 +63,31 @@ impl<'a> Merge<'a> {
         !is_own && !theirs.is_empty() && !prints(&theirs).iter().any(|it| self.is_revoked(it))
     }
 
-    /// Chooses the CAs of a role. Returns `None` at a conflict.
+    /// Chooses the CAs of a role. Returns `None` if there is a [`Conflict`].
     fn choose(&self, role: CaRole) -> Option<Vec<&'a Ca>> {
         let candidates = self.hosts.iter().copied().filter(|it| self.is_candidate(it, role));
         let highest = candidates.max_by_key(|it| (it.epoch, prints(&cas_of(it, role))));
         let ours = cas_of(self.local, role);
+        // A local list with a revoked CA is unusable, so only a host can supply the CAs.
         if prints(&ours).iter().any(|print| self.is_revoked(print)) {
             return highest.map(|it| cas_of(it, role));
         }
         let Some(highest) = highest else { return Some(ours) };
         let theirs = cas_of(highest, role);
+        // The local CAs, apart from those that an unfinished rotation of this copy has created.
         let inherited = &prints(&ours) - &self.history.created;
         if highest.epoch >= self.cas_since {
             // Keep the local list if it only adds the new CA of this copy's rotation.
             let only_adds = ours.len() > theirs.len() && inherited == prints(&theirs);
             return Some(if only_adds { ours } else { theirs });
         }
+        // A host already has the local list, in a bundle that is newer than `highest`.
         if self.hosts.iter().any(|it| it.epoch > highest.epoch && cas_of(it, role) == ours) {
             return Some(ours);
         }
-        // The local list is newer than the hosts'. It must keep their signing CA. And it must
-        // have no CA of unknown origin, which a stolen root key may have introduced.
+        // The local list is newer than the hosts', and is accepted on two conditions. It must keep
+        // the hosts' signing CA. And each inherited CA must be known to a host, because a stolen
+        // root key may have introduced any other.
         let on_hosts = Vec::from_iter(self.hosts.iter().flat_map(|it| cas_of(it, role)));
         let signer = highest.ca_keys(role).next().map(fingerprint)?;
         (prints(&ours).contains(&signer) && inherited.is_subset(&prints(&on_hosts))).then_some(ours)
@@ -123,7 +127,8 @@ pub(crate) fn merge(
     let highest = all.iter().copied().max_by_key(|it| it.epoch).unwrap_or(local);
     let epoch = highest.epoch.saturating_add(1);
     let mut merged = Bundle { epoch, ca_keys, revocations, ..local.clone() };
-    // Reuse the highest bundle if no different bundle has its epoch, and it lacks nothing.
+    // No new bundle is needed if the highest one already has the chosen CAs and all revocations,
+    // and is the only bundle with its epoch.
     if conflict.is_none()
         && all.iter().all(|it| it.epoch < highest.epoch || *it == highest)
         && CaRole::ALL.into_iter().all(|role| cas_of(highest, role) == cas_of(&merged, role))

@@ -6,7 +6,7 @@
 //!   file.
 //! * `ROLE-authority.new`, `root.new`: the new key during a rotation. The trust bundle records
 //!   whether the old or the new key is currently used for signing.
-//! * `paused`: the new CA of a rotation that has listed the users who need new files.
+//! * `paused`: records that a CA rotation has paused, so that users can get new files.
 //! * `bundle`: the trust bundle for the nodes, with the cluster ID, trusted CAs and revocations.
 //! * `known_hosts`: one `@cert-authority` line per host CA.
 //! * `people/NAME`, with `NAME.pub`, `NAME-cert.pub` and `NAME.ssh_config`: a person's key,
@@ -107,6 +107,7 @@ pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
     directory_for(folder, home.as_deref(), cluster, is_writable)
 }
 
+/// Applies the rules of [`default_directory`]. `folder` is the inventory's directory.
 fn directory_for(
     folder: &Path,
     home: Option<&Path>,
@@ -120,14 +121,15 @@ fn directory_for(
     }
     let inside = folder.join("keys").join(cluster);
     let is_at_root = folder.parent().is_some_and(|parent| parent.parent().is_none());
-    let is_own = home != Some(folder) && (!is_at_root || above.exists());
+    // Whether `../keys` is a suitable location, going by the first and the last case of rule 4.
+    let may_use_above = home != Some(folder) && (!is_at_root || above.exists());
     let parent = if above.exists() { above } else { folder.join("..") };
-    let can_create = is_own && is_writable(&parent);
+    let can_create = may_use_above && is_writable(&parent);
     if inside.exists() && !can_create {
         return inside;
     }
-    let may_exist = usual.try_exists().unwrap_or(is_own);
-    if may_exist || can_create || (is_own && !is_writable(folder)) { usual } else { inside }
+    let may_exist = usual.try_exists().unwrap_or(may_use_above);
+    if may_exist || can_create || (may_use_above && !is_writable(folder)) { usual } else { inside }
 }
 
 /// A file for a node's keys directory.

@@ -35,8 +35,9 @@ impl ClusterKeys {
 
     /// Returns a certificate that allows more than `grant`, if issuing `grant` narrows its name.
     ///
-    /// The last certificate counts even if it has expired, because another copy of the directory
-    /// may have renewed it. So do the certificates `on_hosts`, which need not be genuine.
+    /// The name's last certificate counts even if it has expired, because another copy of the
+    /// directory may have renewed it. The same applies to `on_hosts`, the certificates that the
+    /// hosts have recorded. The caller need not verify those.
     pub fn narrowed_by(
         &self,
         grant: &PersonGrant,
@@ -58,8 +59,8 @@ impl ClusterKeys {
         Ok(others.find(|it| is_wider(it) && self.is_trusted(CaRole::Operator, it)).cloned())
     }
 
-    /// Returns the newest revocation of `name`, if this directory has signed it to narrow the name
-    /// and one of the bundles `on_hosts` lacks it.
+    /// Returns the newest revocation of `name` if it still has to be delivered: this directory has
+    /// signed it to narrow the name, and one of the hosts' bundles (`on_hosts`) lacks it.
     pub fn undelivered_narrowing(
         &self,
         name: &str,
@@ -80,9 +81,9 @@ impl ClusterKeys {
         on_hosts.iter().filter(is_genuine).collect()
     }
 
-    /// Returns the key to certify when the certificate `wider` of `name` is narrowed, which is the
-    /// key of the name's newest certificate. `None` stands for the key in this directory, which is
-    /// generated if necessary.
+    /// Returns the key to certify when `name` is narrowed. This is the key of the name's newest
+    /// certificate, or the key of `wider` if there is none. `None` means that the key in this
+    /// directory is certified, and generated if necessary.
     ///
     /// A compromised host can present an old certificate whose key has leaked. So a key that only
     /// the hosts know is refused if their records disagree or have expired.
@@ -118,8 +119,8 @@ impl ClusterKeys {
         Err(Failure::usage(message, hint))
     }
 
-    /// Returns the certificate among `on_hosts` with which another copy of the directory has
-    /// changed the permissions of `name`, for the same key.
+    /// Checks whether another copy of the directory has changed the permissions of `name`, and kept
+    /// the key. If so, returns that copy's certificate from `on_hosts`.
     pub(crate) fn successor<'a>(
         &self,
         name: &str,
@@ -128,8 +129,10 @@ impl ClusterKeys {
     ) -> Option<&'a Certificate> {
         let last = self.last_certificate(name)?;
         let ours = self.grant_of(&last)?;
-        // A compromised host can present any old certificate, so only the newest record counts. The
-        // dates keep it from bringing back permissions that were once removed without a revocation.
+        // A compromised host can present any old certificate, so only the newest record counts. A
+        // record with more permissions must also be unexpired and at least as new as the local
+        // certificate. Otherwise the host could restore permissions that were once removed without
+        // a revocation.
         let newest = self.genuine(name, on_hosts).into_iter().max_by_key(|it| it.valid_after())?;
         let is_widened = !ours.covers(&self.grant_of(newest)?)
             && newest.valid_after() >= last.valid_after()
@@ -154,6 +157,8 @@ impl Issuer {
         let epoch = self.keys.bundle.epoch.saturating_add(1);
         let line = Revocation::Name(RevokedName::new(&grant.name, epoch));
         let signed = self.sign_next(|bundle| bundle.revocations.push(line.clone()))?;
+        // The certificate is issued against a bundle that has the revocation, and so is exempt from
+        // it.
         let mut next = self.keys.bundle.clone();
         next.revocations.push(line.clone());
         // Save the certificate before the bundle. A crash in the other order would leave a revoked
@@ -166,7 +171,8 @@ impl Issuer {
         Ok(issued)
     }
 
-    /// Records that the command `request` delivers a revocation which an earlier command signed.
+    /// Records that the command `request` takes over the delivery of the revocation `line`, which
+    /// an earlier command has signed.
     pub fn resume_narrowing(&self, line: Revocation, request: &str) -> Result<(), KeysError> {
         let revoked =
             Revoked { revocations: vec![line], changed: false, epoch: self.keys.bundle.epoch };

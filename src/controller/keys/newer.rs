@@ -84,12 +84,12 @@ impl ClusterKeys {
         self.verify_by(signed, &self.bundle.roots(&self.root))
     }
 
-    /// Parses the hosts' bundles, and keeps those that a trusted root key has signed. A root key is
-    /// trusted if the local bundle lists it, and no bundle signed by a listed key revokes it.
-    /// `hosts` has the signed bundles of each host.
+    /// Parses the hosts' bundles, and keeps those that a trusted root key has signed. `hosts` has
+    /// the signed bundles of each host. The root keys in the local bundle are trusted, unless a
+    /// bundle signed by one of them revokes the key.
     ///
-    /// If two root keys revoke each other, one of them is stolen. The key whose bundles are on most
-    /// hosts is then trusted. Returns `None` unless exactly one key qualifies.
+    /// If two root keys revoke each other, one of them is stolen. The key whose bundles are on more
+    /// than half of the hosts is then trusted. Returns `None` if neither key or both keys qualify.
     pub(crate) fn verify_all<'a>(
         &self,
         hosts: &[BTreeSet<&'a str>],
@@ -107,6 +107,7 @@ impl ClusterKeys {
         if !roots.is_empty() {
             return Some(if roots.len() == listed.len() { verified } else { by(&roots) });
         }
+        // Every listed root key is revoked, so the majority of the hosts decides.
         let is_on_most_hosts = |signed: &BTreeMap<&str, Bundle>| {
             let having = hosts.iter().filter(|it| it.iter().any(|text| signed.contains_key(text)));
             having.count() * 2 > hosts.len()
@@ -152,7 +153,8 @@ impl ClusterKeys {
         }))
     }
 
-    /// Returns these keys with another bundle. Without `signed`, it is a merge that is not signed.
+    /// Returns these keys with another bundle. `signed` is that bundle's signed text, or `None` if
+    /// the bundle has not been signed yet.
     pub(super) fn with_bundle(&self, bundle: Bundle, signed: Option<&str>) -> ClusterKeys {
         ClusterKeys {
             directory: self.directory.clone(),

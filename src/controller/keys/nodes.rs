@@ -106,8 +106,8 @@ impl ClusterKeys {
         Ok(host.zip(serial(identity::PEER_CERTIFICATE)?))
     }
 
-    /// Returns whether this directory has recorded the key `public_line` for a node, or the node's
-    /// host has a trusted peer certificate for that key.
+    /// Returns whether the key `public_line` is known to belong to the node. Either this directory
+    /// has recorded the key, or the node's host (`found`) has a trusted peer certificate for it.
     pub(crate) fn knows_node_key(
         &self,
         name: &str,

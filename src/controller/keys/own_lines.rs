@@ -53,7 +53,7 @@ pub(crate) fn updated(before: Option<&str>, generated: &str) -> (String, bool) {
 pub(super) fn write(path: &Path, generated: &str) -> Result<(), KeysError> {
     let before = read_optional(path)?;
     let (text, is_edited) = updated(before.as_deref(), generated);
-    if let Some(before) = before.as_ref().filter(|_| is_edited) {
+    if is_edited && let Some(before) = &before {
         write_text(Path::new(&format!("{}{COPY_SUFFIX}", path.display())), before)?;
     }
     if before.as_ref() == Some(&text) { Ok(()) } else { write_text(path, &text) }

@@ -210,7 +210,9 @@ impl Issuer {
         self.issue_after(&self.keys.bundle, grant, lifetime, public_line, now)
     }
 
-    /// Like [`Issuer::issue`]. The revocations of names in `bundle` do not cover the certificate.
+    /// Like [`Issuer::issue`], but takes the revocations from `bundle`, which need not be saved
+    /// yet. If `bundle` revokes the person's name, the new certificate is exempt from that
+    /// revocation.
     pub(super) fn issue_after(
         &self,
         bundle: &Bundle,

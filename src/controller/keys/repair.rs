@@ -61,8 +61,8 @@ impl TrustRepair {
         self.created.contains(&role) || self.dropped.values().any(|it| *it == role)
     }
 
-    /// Adds the revocations of bundles that retired root keys have signed, except for those of the
-    /// root key and the CAs that stay.
+    /// Adds the revocations from bundles that retired root keys have signed. A revocation of a key
+    /// that the repair keeps, whether the root key or a CA, is skipped.
     pub(crate) fn take_over(&mut self, retired: &[(Bundle, Source)]) {
         let staying = self.bundle.ca_keys.iter().filter(|ca| ca.stage == CaStage::Current);
         let staying: Vec<_> =
@@ -77,7 +77,8 @@ impl TrustRepair {
                 self.taken_over.push((line.clone(), source.clone()));
             }
         }
-        // Nodes enforce only the last line of a name, so a retired key must not choose that line.
+        // Nodes enforce only a name's last revocation. Add a fresh one for each name, so that a
+        // retired key, which may be stolen, cannot determine which revocation comes last.
         for name in names {
             let fresh = RevokedName::new(name, self.bundle.epoch);
             self.bundle.revocations.push(Revocation::Name(fresh));
@@ -113,8 +114,8 @@ impl Issuer {
         })
     }
 
-    /// Returns whether the key is revoked, and is not known to be anything but a root key. A bundle
-    /// does not say what a revoked key was for.
+    /// Returns whether the key with the fingerprint `print` is revoked, and may have been a root
+    /// key. A revocation does not record the key's purpose, so this rules out the other known uses.
     fn may_be_retired_root(&self, print: &str, known: &[&Bundle]) -> Result<bool, KeysError> {
         let Some(revocation) = known.iter().find_map(|it| it.revokes_key(print)) else {
             return Ok(false);
@@ -135,6 +136,7 @@ impl Issuer {
     /// no unrevoked root key is available.
     pub(crate) fn plan_repair(&self, verified: &[&Bundle]) -> Result<TrustRepair, KeysError> {
         let local = &self.keys.bundle;
+        // A conflict does not stop a repair, which chooses the CAs itself below.
         let mut bundle =
             merge(local, &self.keys.history()?, verified).unwrap_or_else(|it| *it.merged);
         let known = [&[local], verified].concat();
@@ -148,6 +150,8 @@ impl Issuer {
             return Err(KeysError::RevokedKey { name: "the root".to_owned(), print, next });
         }
         self.signers.find(CaRole::Root, &root)?;
+        // For each role, keep one CA whose private key is available, and mark the others as
+        // retiring. A role without such a CA gets a new one.
         let mut created = Vec::new();
         for role in CaRole::ALL {
             let kept = match role {
@@ -163,6 +167,7 @@ impl Issuer {
                 None => created.push(role),
             }
         }
+        // Revoke all other CAs that any of the bundles lists.
         let stays = |ca: &Ca| {
             bundle.ca_keys(ca.role).next().is_some_and(|it| it.key_data() == ca.key.key_data())
                 && !created.contains(&ca.role)
@@ -219,7 +224,8 @@ impl Issuer {
     }
 }
 
-/// Adds the way out to an error about a CA's passphrase. A repair cannot replace the root key.
+/// Extends an error about a CA's passphrase with advice for a forgotten passphrase. The advice does
+/// not apply to the root key, which a repair cannot replace.
 fn advise_if_forgotten(role: CaRole, error: KeysError) -> KeysError {
     match error {
         KeysError::Locked { path, why, .. }

@@ -256,8 +256,8 @@ impl Signers {
         Err(locked(why))
     }
 
-    /// Returns the role's key file, if it is encrypted. The file may hold a key that another copy
-    /// of the keys directory has replaced, and still shows how the operator protects that role.
+    /// Returns the role's key file, if it is encrypted. Another copy of the keys directory may have
+    /// replaced the key in it. Even then, the file shows how the operator protects that role.
     fn encrypted_file(&self, role: CaRole) -> Option<KeyAt> {
         let [path, _] = self.paths(role);
         let key = certify::load_key_file(&path).ok().filter(PrivateKey::is_encrypted)?;
@@ -276,8 +276,8 @@ impl Signers {
     }
 
     /// Creates the successor key (`ROLE-authority.new` or `root.new`) unless it exists, and returns
-    /// its public key. Fails if only the ssh-agent holds one of the keys that it `replaces`,
-    /// because a generated key would lack the protection that the operator has chosen.
+    /// its public key. `replaces` lists the old keys. Fails if one of them is only in the
+    /// ssh-agent, because a generated key would lack the protection that the operator has chosen.
     pub(super) fn successor(
         &self,
         role: CaRole,
@@ -312,7 +312,8 @@ impl Signers {
         if key.is_encrypted() { Ok(()) } else { self.write_successor(role, &key, role) }
     }
 
-    /// Writes the successor key, with the passphrase of the key of `model` if that has one.
+    /// Writes the successor key. If the key of the role `model` is encrypted, the successor is
+    /// encrypted with the same passphrase.
     fn write_successor(
         &self,
         role: CaRole,

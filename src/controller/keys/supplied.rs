@@ -43,8 +43,8 @@ fn text_of(path: &Path) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Returns whether there is a key at `private`, or in its `.pub` file, whose comment is not
-/// `generated`.
+/// Returns whether the operator has supplied the key at `private`, or in its `.pub` file.
+/// `generated` is the comment that `paxos-ctl` would have given the key.
 pub(super) fn is_supplied(private: &Path, generated: &str) -> bool {
     let text = text_of(private);
     match (PrivateKey::from_openssh(text.trim()), read_key(&public_file(private))) {
@@ -68,8 +68,8 @@ fn ca_files(directory: &Path, cluster: &str, roles: &[CaRole]) -> Vec<PathBuf> {
     files
 }
 
-/// Returns the files of the supplied keys in [`PEOPLE`]. The public key of a certified person is
-/// only a copy of what the certificate holds.
+/// Returns the files of the supplied keys in [`PEOPLE`]. A `.pub` file alone is not listed if the
+/// person has a certificate, because the certificate holds the same public key.
 fn people_files(directory: &Path, cluster: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for path in list(&directory.join(PEOPLE)).unwrap_or_default() {
@@ -93,8 +93,8 @@ pub(crate) fn files(directory: &Path, cluster: &str) -> Vec<PathBuf> {
     [ca_files(directory, cluster, &CaRole::ALL), people_files(directory, cluster)].concat()
 }
 
-/// Renames the supplied CA keys, so that a new cluster in this directory does not adopt them. It
-/// starts without revocations, and would accept the revoked certificates again.
+/// Renames the supplied CA keys, so that a new cluster in this directory does not adopt them. The
+/// new cluster starts without revocations, and would accept the revoked certificates again.
 pub(crate) fn retire_cas(directory: &Path, cluster: &str) -> io::Result<()> {
     set_aside(&ca_files(directory, cluster, &[CaRole::Host, CaRole::Peer, CaRole::Operator]))
 }

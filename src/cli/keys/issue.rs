@@ -93,8 +93,9 @@ impl Issue {
         Ok(Some(parse_public(path, &given_key::read(path)?)?))
     }
 
-    /// Returns the folder of `--write-to`, once it is known that it can take the credentials.
-    /// `subject` is the key to certify, unless that is the one in the keys directory.
+    /// Returns the folder of `--write-to`, after checking that the credentials can be written
+    /// there. `subject` is the key to certify. If it is `None`, the key in the keys directory is
+    /// certified.
     fn folder(
         &self,
         cluster: &Cluster,
@@ -104,11 +105,16 @@ impl Issue {
         let Some(path) = &self.write_to else { return Ok(None) };
         let folder = CredentialsFolder::new(&self.name, path)?;
         folder.check(keys, subject.or(keys.generated_key(&self.name).as_ref()))?;
+        // Only check that an ssh_config can be generated. The text is not needed yet.
         folder.ssh_config(cluster, keys, self.files_in.as_deref())?;
         Ok(Some(folder))
     }
 }
 
+/// Runs `keys issue`.
+///
+/// If an earlier certificate of the name allows more than the new one, the command *narrows* the
+/// name: it also revokes the earlier certificates, and delivers that revocation to the nodes.
 pub(super) fn issue(
     cluster: &Cluster,
     wanted: &Issue,
@@ -121,20 +127,24 @@ pub(super) fn issue(
     let manager = KeyManager::of(cluster);
     let (mut issuer, report) = manager.issuer()?;
     let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
+    // `wider` is an earlier certificate that allows more than `grant`, if there is one.
     let wider = issuer.keys().narrowed_by(&grant, &records.certificates, SystemTime::now())?;
     let subject =
         subject_of(issuer.keys(), name, given_key, wider.as_ref(), &records.certificates)?;
     let folder = wanted.folder(cluster, issuer.keys(), subject.as_ref())?;
+    // `request` identifies this command, so that a resumed run finds the revocation that it signed.
     let request = new_request();
     let undelivered = issuer.keys().undelivered_narrowing(name, &records.bundles)?;
-    let mut exclusive = None;
+    // The hosts are locked if, and only if, there is a revocation to deliver.
+    let mut host_locks = None;
     if let Some(wider) = &wider {
         confirm_narrowing(&issuer, name, wider, subject.as_ref(), given.yes)?;
-        exclusive = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
+        host_locks = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
         issuer.merge()?;
     } else if let Some(revocation) = undelivered {
-        // This command repeats one that has failed, or was interrupted.
-        exclusive = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
+        // An earlier `keys issue` signed a revocation, but failed or was interrupted before every
+        // host had it. This command completes the delivery.
+        host_locks = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
         issuer.resume_narrowing(revocation, &request)?;
     }
     // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
@@ -155,7 +165,7 @@ pub(super) fn issue(
     // must not hold up the revocation.
     let files_in = wanted.files_in.as_deref();
     let written = folder.iter().try_for_each(|it| it.write(cluster, issuer.keys(), files_in));
-    let delivered = exclusive
+    let delivered = host_locks
         .map(|_lock| deliver_revocation(cluster, &mut issuer, name, &request, given.format));
     warnings.extend(manager.record_on_hosts(issuer.keys(), name, &records));
     if !report.reached_any_host {
@@ -168,16 +178,19 @@ pub(super) fn issue(
         ));
     }
     warn(&warnings);
-    let delivered =
-        delivered.transpose().and_then(|it| written.map(|()| it)).map_err(|failure| {
-            let message = format!("issued {}, but {}", issued.key_id, failure.message);
-            failure.with_message(message)
-        })?;
+    // The certificate exists even if delivering or writing has failed, so the error mentions it.
+    let mention_certificate = |failure: Failure| {
+        let message = format!("issued {}, but {}", issued.key_id, failure.message);
+        failure.with_message(message)
+    };
+    let delivered = delivered.transpose().map_err(mention_certificate)?;
+    written.map_err(mention_certificate)?;
     let output = Output { issued, ssh_config, private, folder, delivered, warnings };
     Ok(output.reply(cluster, wanted))
 }
 
-/// Returns the key to certify, unless that is the one in the keys directory.
+/// Returns the key to certify: the key of `--public-key`, or else the holder's current key if the
+/// name is being narrowed. `None` means that the key in the keys directory is certified.
 fn subject_of(
     keys: &ClusterKeys,
     name: &str,
@@ -191,7 +204,9 @@ fn subject_of(
     }
 }
 
-/// Checks that the certificate `wider` and the other earlier ones can be revoked, and asks.
+/// Checks that the root key is available to revoke the earlier certificates of `name`. Then asks
+/// the operator for confirmation, unless `is_confirmed` (`--yes`) is set. The question shows
+/// `wider`, an earlier certificate that allows more than the new one.
 fn confirm_narrowing(
     issuer: &Issuer,
     name: &str,

@@ -205,8 +205,9 @@ impl KeysVerb {
     }
 }
 
-/// Generates the ssh_config for `person`, who is the operator or another certificate holder.
-/// `files_in` is the folder that will hold the key files on that person's machine.
+/// Generates the ssh_config for `person`, who is the operator or another certificate holder. With
+/// `has_own_key`, the file names no key, so that `ssh` offers the user's default keys. `files_in`
+/// is the folder that will hold the key files on that person's machine.
 pub(super) fn ssh_config(
     cluster: &Cluster,
     person: &str,
@@ -274,6 +275,7 @@ impl KeysCommand<'_> {
     }
 }
 
+/// Runs a `keys` subcommand. `names` holds the node names that were given to `keys renew`.
 pub(super) fn keys(
     cluster: &Cluster,
     given: Invocation<'_>,

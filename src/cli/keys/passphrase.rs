@@ -34,6 +34,9 @@ use zeroize::Zeroizing;
 /// The maximum length of a passphrase, which is the same as in OpenSSH.
 const PASSPHRASE_BYTES_MAX: usize = 1024;
 
+/// The backspace character, which erases even if the terminal has another erase key.
+const CTRL_H: u8 = 8;
+
 /// How often the prompt checks whether a signal has asked the command to stop.
 const POLL_INTERVAL: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
@@ -145,7 +148,7 @@ fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked>
             _ if byte == codes[SpecialCodeIndex::VINTR] => Key::Abort,
             _ if byte == codes[SpecialCodeIndex::VQUIT] => Key::Abort,
             _ if byte == codes[SpecialCodeIndex::VEOF] => Key::Abort,
-            _ if byte == codes[SpecialCodeIndex::VERASE] || byte == 8 => Key::Erase,
+            _ if byte == codes[SpecialCodeIndex::VERASE] || byte == CTRL_H => Key::Erase,
             _ if byte == codes[SpecialCodeIndex::VKILL] => Key::ClearLine,
             // Ctrl-W normally erases one word. Here it clears the whole line, because the user
             // could not see how much was erased.
@@ -224,6 +227,8 @@ pub(crate) fn restore_terminal_on_exit() -> bool {
     restore_modes(Echo::Exiting).is_some()
 }
 
+/// Sets the echo state to `next`, unless the process is exiting. If echo was off, restores the
+/// terminal's settings and returns the terminal.
 fn restore_modes(next: Echo) -> Option<File> {
     let mut echo = echo();
     if let Echo::Exiting = *echo {

@@ -72,9 +72,13 @@ fn must_be_revocable(what: &str) -> Result<(), Failure> {
     Err(Failure::usage(format!("{what} is {kind}, and cannot be revoked by name"), hint))
 }
 
-/// Resolves an argument that is the name of a file, and may also be the name of a person or a node.
-/// It means the file if no such name is known, or if the file holds the only key that the name
-/// uses. It means the name if the file holds no key. Otherwise it is ambiguous, which is an error.
+/// Resolves an argument that could be a file, or the name of a person or a node. The first rule
+/// that applies decides:
+///
+/// 1. If no such name is known, the argument means the file.
+/// 2. If the file holds no key, it means the name.
+/// 3. If the file holds the only key that the name uses, it means the file.
+/// 4. Otherwise the argument is ambiguous, which is an error.
 fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Target, Failure> {
     let keys = cluster.existing_keys()?;
     let now = SystemTime::now();
@@ -139,6 +143,7 @@ fn target_warning(
 ) -> Result<Option<String>, Failure> {
     let Target::Person(name) = target else { return Ok(None) };
     let issued = cluster.existing_keys()?.issued()?;
+    // The name is also known if a certificate or key was found, and revoked along with the name.
     let is_known = issued.iter().any(|one| one.person.as_ref() == Some(name))
         || revoked.revocations.iter().any(|line| line.as_name().is_none());
     Ok((!is_known).then(|| {

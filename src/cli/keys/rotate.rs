@@ -140,12 +140,13 @@ impl KeysCommand<'_> {
     }
 
     /// Updates the keys directory from the hosts, and prints the planned steps unless the output
-    /// format is JSON. Returns the epoch (version) of the trust bundle that the operation starts
+    /// format is JSON. `rotation` is `None` for an operation that is not a CA rotation, and so has
+    /// no steps to print. Returns the epoch (version) of the trust bundle that the operation starts
     /// from.
     fn show_plan(self, rotation: Option<Rotation>) -> Result<u64, Failure> {
         let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
-        // The operation repeats this step, and then reports any error and records it in the
-        // journal.
+        // An error is ignored here. The operation repeats this step, and then reports the error and
+        // records it in the journal.
         let report = manager.open_issuer().and_then(|mut issuer| manager.catch_up(&mut issuer));
         let Ok(HostsReport { catch_up, .. }) = report else {
             return Ok(self.cluster.existing_keys()?.trust_bundle().epoch);

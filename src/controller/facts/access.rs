@@ -75,7 +75,8 @@ pub(crate) fn look_up(
             numbers.insert(who.clone(), who.with_name(result));
         }
     }
-    Ok(Some(numbers).filter(|numbers| named.is_empty() || numbers.contains_key(&Grantee::All)))
+    let supports_lookups = numbers.contains_key(&Grantee::All);
+    Ok((named.is_empty() || supports_lookups).then_some(numbers))
 }
 
 impl ClusterKeys {

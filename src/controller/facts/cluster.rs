@@ -154,8 +154,9 @@ impl Cluster {
     }
 
     /// Returns the connection details of the inventory's nodes. If the inventory changes a node's
-    /// address, the old address is included too, provided that the node's host holds this cluster.
-    /// Otherwise the old address may lead to another cluster's node of the same name.
+    /// address, the old address is included too. This requires that the node's host holds this
+    /// cluster, because the old address could otherwise lead to another cluster's node of the same
+    /// name.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
         // `Contact::of` is slow the first time it is called for an outbound-only node
         // (`dials_out`), because it logs in to the host to test SSH port forwarding. It caches the
@@ -168,8 +169,12 @@ impl Cluster {
             let Some(node) = self.topology.node(&member.name) else { continue };
             let before = Contact::at(&member.name, &member.address);
             let proxy = Contact::of(node).proxy;
-            let before = before.filter(|_| node.address() != member.address && self.is_on(node));
-            contacts.extend(before.map(|before| Contact { proxy, ..before }));
+            if let Some(before) = before
+                && node.address() != member.address
+                && self.is_on(node)
+            {
+                contacts.push(Contact { proxy, ..before });
+            }
         }
         contacts
     }

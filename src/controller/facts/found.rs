@@ -225,12 +225,13 @@ impl Facts {
         let Some(members) = self.members() else { return false };
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         // Whether the node is an initial member that has yet to receive its genesis file.
-        let is_founded = founder.is_some_and(|founder| founder.genesis == GenesisDelivery::Pending);
+        let awaits_genesis =
+            founder.is_some_and(|founder| founder.genesis == GenesisDelivery::Pending);
         // An initial member creates its log from the genesis file, so having that file is enough. A
         // node that joined later must already have a log.
         let joined = self.state.is_some() && founder.is_none();
         let has_log = found.log || (found.genesis_waiting && !joined);
-        members.member(node).is_none() || !(has_log || is_founded)
+        members.member(node).is_none() || !(has_log || awaits_genesis)
     }
 
     /// Returns whether a member has lost its log and needs the operator's approval to start with an

@@ -53,6 +53,7 @@ pub fn gather(
     let mut facts = of_nodes(cluster, options)?;
     let nodes = &cluster.topology.nodes;
     let members = facts.members();
+    // For each reachable node, look up its Unix accounts, and check that its address resolves.
     let results = in_parallel(nodes, |node| {
         let found = &facts.nodes[&node.name];
         if found.unreachable.is_some() {
@@ -85,7 +86,8 @@ pub fn gather(
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
     for (name, found) in &facts.nodes {
-        // A node outside the limit keeps its binary, whichever one is desired.
+        // A node outside `limit` keeps its installed binary, so that binary caps the cluster
+        // version.
         if let Some(installed) = &found.other_binary
             && limit.is_some_and(|limit| !limit.contains(name))
         {
@@ -191,7 +193,8 @@ fn with_bundles_from_log(
     {
         query_running_nodes(cluster, &keys, &mut facts)?;
     } else if let Some(state) = &facts.state {
-        // The operator cannot log in until the deployment has issued a certificate.
+        // The operator cannot log in to the nodes until the deployment has issued a certificate, so
+        // query the nodes through their hosts.
         let is_running = |node: &&NodeSpec| facts.nodes[&node.name].running.is_some();
         let running = cluster.topology.nodes.iter().filter(is_running);
         let statuses = cluster.statuses_via_hosts(state, &Vec::from_iter(running));
@@ -202,8 +205,8 @@ fn with_bundles_from_log(
     Ok(facts)
 }
 
-/// Returns the valid keys of the nodes in `removed`. The hosts know the key of a member that
-/// another copy of the keys directory has added.
+/// Returns the unrevoked keys of the nodes in `removed`. If another copy of the keys directory has
+/// added a member, its key is taken from the certificates on the hosts.
 fn unrevoked_keys(
     cluster: &Cluster,
     keys: &ClusterKeys,
@@ -217,7 +220,8 @@ fn unrevoked_keys(
     let lists = seen.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
     let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
     let mut members = cluster.unlisted_members()?;
-    // A compromised node must not get the key of a remaining node revoked, by reporting its ID.
+    // Ignore members that have the ID of a node in the inventory. By reporting such an ID, a
+    // compromised node could get the key of a remaining node revoked.
     members.retain(|(_, id)| cluster.topology.nodes.iter().all(|node| node.id.0 != *id));
     for name in removed {
         let ids: Vec<u64> =
@@ -233,6 +237,7 @@ fn unrevoked_keys(
     Ok(unrevoked)
 }
 
+/// Builds the facts about one node from `found`, the state of its host.
 fn of_node(
     cluster: &Cluster,
     keys: Option<&ClusterKeys>,
@@ -318,9 +323,10 @@ fn must_not_be_a_second_cluster(
         let recorded = recorded_paths(cluster, &node.name)?.connection.pod()?.clone();
         (node.connection.pod()? != &recorded).then_some(recorded)
     });
-    let Some(first) = first.filter(|_| seen.iter().all(|(_, found)| !found.log)) else {
+    let Some(first) = first else { return Ok(()) };
+    if seen.iter().any(|(_, found)| found.log) {
         return Ok(());
-    };
+    }
     let message = format!(
         "the keys in {} belong to a cluster {} that runs in other pods ({}); nothing was changed",
         cluster.keys_dir.display(),

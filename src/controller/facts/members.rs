@@ -1,6 +1,6 @@
-//! Finds out who the members of a cluster are. The nodes are the record: another operator may have
-//! changed the members with a separate copy of the keys directory, so the state file serves only if
-//! no node responds.
+//! Determines the members of a cluster. The nodes are the authority, because another operator may
+//! have changed the members with a separate copy of the keys directory. The state file is used if
+//! no node responds, and during a recovery.
 
 use super::cluster::Cluster;
 use super::observe::client::NodeResponse;

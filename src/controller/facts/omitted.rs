@@ -11,7 +11,8 @@ use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
 use paxos_ssh_interface::wire::error::Failure;
 
 /// Takes the names of the form `sidecar@HOST` out of the list of `--remove`, and returns them.
-/// Fails if one of them is unknown, or is still in the inventory.
+/// Fails if one of them is still in the inventory. An unknown name is an error too, except in a
+/// resumed run, which may already have removed that sidecar.
 pub(super) fn take_removals(
     cluster: &Cluster,
     options: &mut MemberOptions,

@@ -1,8 +1,8 @@
 //! Decides whether a deployment leaves a host's binary as it is.
 //!
 //! Another operator may have upgraded the cluster or rolled it back, with a separate copy of the
-//! keys directory. A binary that differs from this copy's choice is therefore not outdated. Each
-//! host is judged by its own binary alone.
+//! keys directory. A binary that differs from this copy's choice is therefore not necessarily
+//! outdated. The decision for a host depends only on that host's binary.
 
 use super::cluster::Cluster;
 use super::journal::{Run, runs};
@@ -33,6 +33,8 @@ impl Choice {
         }
         // Without readable journals, the hosts keep their binaries.
         let runs = runs(&cluster.keys_dir).unwrap_or_default();
+        // Find the newest upgrade or rollback. A later successful deployment to all hosts has
+        // completed it, and so counts too.
         let is_decisive = |run: &&Run| match run.verb.as_str() {
             "upgrade" | "rollback" => true,
             "deploy" => run.is_done() && !run.words.iter().any(|it| it.starts_with("--limit")),

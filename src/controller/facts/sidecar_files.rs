@@ -105,8 +105,9 @@ impl Sidecar {
         Ok(read_certificate(&keys.config_files(&self.key_name()).certificate)?)
     }
 
-    /// Returns the certificate in `installed`, the files on the sidecar's host, if it can take the
-    /// place of the local one. It must be valid, be issued for this sidecar, and not be older.
+    /// Returns the certificate on the sidecar's host if it can replace the local one. For that, it
+    /// must be valid, be issued for this sidecar, and be at least as new. `installed` holds the
+    /// host's files.
     pub(crate) fn installed_successor(
         &self,
         keys: &ClusterKeys,
@@ -155,7 +156,8 @@ impl Sidecar {
         Ok(())
     }
 
-    /// Adds to `failure` that it has kept the sidecar's permissions from being reduced.
+    /// Extends the message of `failure` with the consequence: the sidecar's permissions have not
+    /// been reduced.
     pub(crate) fn not_narrowed(&self, failure: Failure) -> Failure {
         let message = format!(
             "{}; the certificates of {} that allow more than the inventory are still valid",
@@ -340,10 +342,10 @@ pub(crate) fn inspect(
         let leaves = sidecar.wanted.is_none();
         // For a sidecar that is being removed: whether revoking its name would change the trust
         // bundle.
-        let valid = keys
-            .as_ref()
-            .filter(|_| leaves)
-            .map(|it| it.would_change_bundle(&name, SystemTime::now()));
+        let would_revoke = match &keys {
+            Some(keys) if leaves => Some(keys.would_change_bundle(&name, SystemTime::now())),
+            _ => None,
+        };
         let mut is_narrowed = false;
         if let Some((keys, spec)) = keys.as_ref().zip(specs.get(sidecar.name())) {
             let on_host = certificate_in(&there.files);
@@ -363,10 +365,11 @@ pub(crate) fn inspect(
             }),
             is_revoked: issued.is_some_and(|(keys, one)| is_revoked(keys, one)),
             has_lost_access: keys.iter().any(|keys| sidecar.has_lost_access(keys, &there.files)),
-            needs_revocation: match valid {
+            needs_revocation: match would_revoke {
+                // The host's certificate may come from another copy of the keys directory.
                 Some(_) if keys.iter().any(|it| has_valid_certificate(it, &there.files)) => true,
                 None | Some(Err(KeysError::NotIssued(_))) => false,
-                Some(valid) => valid?,
+                Some(would_revoke) => would_revoke?,
             },
             has_files: files == Some(there.files),
             sidecar,

@@ -407,13 +407,12 @@ impl ClusterState {
     /// Returns a copy of the state in which the members of `configuration` replace the founding
     /// nodes in `nodes`. The copy keeps only the recoveries that are newer than `configuration`.
     pub(crate) fn with_members(&self, configuration: &Configuration) -> ClusterState {
-        // An acceptor's role holds its voter generation (`life`).
         let node = |(id, member): (&NodeId, &Member)| Founder {
             name: member.name.clone(),
             id: id.0,
             address: member.address.clone(),
             proposer: member.roles.proposer.map(|id| u64::from(id.value())),
-            generation: member.roles.acceptor.map(|life| format!("{:016x}", life.0)),
+            generation: member.roles.acceptor.map(|generation| format!("{:016x}", generation.0)),
             learner: member.roles.learner,
             genesis: GenesisDelivery::Given,
         };
@@ -478,10 +477,11 @@ impl ClusterState {
         // `removed` gains the IDs of the previous members, and loses those of the current members.
         self.removed.extend(self.known().members.iter().map(|member| member.id));
         self.removed.retain(|id| members.members.iter().all(|member| member.id != *id));
-        // Store the membership only if it differs from `base_members`. The last line assigns
-        // `self.changed`, and compares its old value with the new one.
+        // Store the membership only if it differs from `base_members`.
         let changed = (members != self.base_members()).then_some(members);
-        std::mem::replace(&mut self.changed, changed) != self.changed
+        let is_new = changed != self.changed;
+        self.changed = changed;
+        is_new
     }
 
     /// Returns whether `id` belongs to a founding node or to a removed member.

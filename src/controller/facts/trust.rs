@@ -3,8 +3,9 @@
 //! trust bundle (the signed list of CAs and revocations). The directory then *catches up*: it
 //! adopts that bundle, or merges it with its own.
 //!
-//! A compromised host can claim anything. A bundle therefore counts only if it is signed, and a
-//! claim to hold another cluster or another root key stops a command only if most hosts make it.
+//! A compromised host can claim anything, so a bundle counts only if it is signed. A host may also
+//! claim to hold another cluster or another root key. That stops a command only if most hosts make
+//! such a claim.
 
 use super::cluster::Cluster;
 use crate::desired::NodeSpec;
@@ -61,7 +62,9 @@ impl Identity {
             u128::from_str_radix(id, 16).ok()
         });
         let claimed: Vec<u128> = claimed.collect();
-        if let Some(other) = claimed.first().filter(|_| !claimed.contains(&keys.cluster_id().0)) {
+        if let Some(other) = claimed.first()
+            && !claimed.contains(&keys.cluster_id().0)
+        {
             return Identity::OtherCluster(*other);
         }
         let root = text_in(found, identity::ROOT);
@@ -206,6 +209,7 @@ pub(crate) fn compare(
             ));
         }
     }
+    // `unknown` lists the nodes that have an unknown root key.
     let unknown = ours.iter().filter(|(_, it)| Identity::of(keys, it) == Identity::UnknownRoot);
     let unknown: Vec<&String> = unknown.map(|(node, _)| &node.name).collect();
     let result = if has_no_root {
@@ -224,8 +228,10 @@ pub(crate) fn compare(
     };
     let is_outdated = (unknown.len() + strangers.len()) * 2 > hosts.len()
         || result.as_ref().is_ok_and(|after| !is_vouched_for(after));
-    let outdated = unknown.first().filter(|_| is_outdated);
-    let result = outdated.map_or(result, |node| Err(Stuck::UnknownRoot((*node).clone())));
+    let result = match unknown.first() {
+        Some(node) if is_outdated => Err(Stuck::UnknownRoot((*node).clone())),
+        _ => result,
+    };
     let stuck = result.as_ref().err().cloned();
     let after = result.unwrap_or_else(|_| keys.clone());
     let is_changed = after.trust_bundle() != keys.trust_bundle();

@@ -47,10 +47,11 @@ impl Contact {
     /// inbound connections, so it is reached through an SSH login to its host, if the host allows
     /// port forwarding.
     pub fn of(node: &NodeSpec) -> Contact {
-        let login = node.connection.login().filter(|_| node.dials_out());
-        let proxy = match login.filter(|login| !login.forbids_forwarding(node.port)) {
-            Some(login) => Some(login.loopback_proxy_command(&node.listen)),
-            None => node.connection.shared_proxy_command(),
+        let proxy = match node.connection.login() {
+            Some(login) if node.dials_out() && !login.forbids_forwarding(node.port) => {
+                Some(login.loopback_proxy_command(&node.listen))
+            }
+            _ => node.connection.shared_proxy_command(),
         };
         Contact { name: node.name.clone(), host: node.host.clone(), port: node.port, proxy }
     }

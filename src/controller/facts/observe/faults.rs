@@ -16,10 +16,11 @@ pub(crate) struct ClusterFaults {
     pub(crate) faults: BTreeSet<MemberFault>,
 }
 
-/// Returns whether a node's status shows that the cluster has a quorum. A node also reports
-/// `no_quorum` while its reads fail, so that report is ignored if the node is a member that knows a
-/// leader and can reach a learner. Trusting the report could lead to a restart or a recovery that
-/// destroys an existing quorum.
+/// Returns whether a node's status shows that the cluster has a quorum.
+///
+/// A node also reports `no_quorum` while only its reads fail. Trusting that report could lead to a
+/// restart or a recovery that destroys an existing quorum. The report is therefore ignored if the
+/// node is a member, knows a leader and can reach a learner.
 pub(crate) fn has_quorum(status: &StatusReport) -> bool {
     let may_serve = |member: &MemberReport| {
         member.roles.iter().any(|role| role == "learner")

@@ -81,8 +81,8 @@ pub(crate) fn must_not_be_elsewhere(cluster: &Cluster, nodes: &[&NodeSpec]) -> R
     must_be_found(cluster, &local, |found| found.other_user.is_none())
 }
 
-/// Fails if a node was found at an unexpected location. Skips the nodes for whose state `counts`
-/// returns false.
+/// Fails if a node was found at an unexpected location. `counts` receives the state of each node's
+/// host, and returns whether to check that node.
 fn must_be_found(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
@@ -172,8 +172,8 @@ fn responding<'a>(cluster: &Cluster, nodes: &[&'a NodeSpec]) -> Vec<&'a NodeSpec
     let client = keys.and_then(|keys| NodeClient::new(&keys, &cluster.topology.cluster).ok());
     let Some(client) = client else { return Vec::new() };
     let responses = client.query(nodes, RESPONSE_TIMEOUT);
-    let responses = |node: &&&NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
-    nodes.iter().filter(responses).copied().collect()
+    let has_responded = |node: &&&NodeSpec| responses.get(&node.name).is_some_and(Result::is_ok);
+    nodes.iter().filter(has_responded).copied().collect()
 }
 
 fn record_path(cluster: &Cluster, node: &str) -> PathBuf {
@@ -235,8 +235,10 @@ fn is_unexplained(found: &HostState) -> bool {
 /// the node's name. Removing it lets one message cover several nodes: for example, the nodes in
 /// `/a/n1` and `/a/n2` are both reported as being in `/a`.
 fn above(directory: &Path, wanted: &Path) -> (PathBuf, PathBuf) {
-    let is_alike = directory.file_name() == wanted.file_name();
-    let above = |path: &Path| path.parent().filter(|_| is_alike).unwrap_or(path).to_owned();
+    if directory.file_name() != wanted.file_name() {
+        return (directory.to_owned(), wanted.to_owned());
+    }
+    let above = |path: &Path| path.parent().unwrap_or(path).to_owned();
     (above(directory), above(wanted))
 }
 

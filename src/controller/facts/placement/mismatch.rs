@@ -1,5 +1,4 @@
-//! Explains why a node is not where the inventory says, before anyone concludes that its log is
-//! lost.
+//! Explains why a node is not at its inventory location, so that its log is not mistaken for lost.
 //!
 //! An edit of the inventory can make a healthy node look empty, for example a new `paxos_data_dir`
 //! or a missing `ansible_become`. Three sources show where the node really is:
@@ -131,7 +130,8 @@ pub(super) fn mismatch(
         return Some(Mismatch::NoAccess(user.clone()));
     }
     let expected = NodePaths::of(node);
-    // A system-wide node's process is found whichever directory the inventory gives.
+    // Check a system-wide node's installed settings first. Its process is found even if the
+    // inventory gives the wrong directory, so a running process proves nothing.
     if let Some(installed) = other_installed_paths(cluster, &expected)
         && let Some(mismatch) = compare(cluster, node, found, &installed)
     {
@@ -144,7 +144,8 @@ pub(super) fn mismatch(
     let recorded = recorded_paths(cluster, &node.name);
     let is_as_recorded = recorded.as_ref().is_some_and(|it| is_same_location(it, &expected));
     let is_pod = node.connection.pod().is_some();
-    // Other pods than the recorded ones mean a second cluster, which `gather` reports.
+    // Check the location of the last deployment. Skip this if the inventory lists a different pod
+    // than the record: that indicates a second cluster, which `gather` reports.
     if let Some(recorded) = &recorded
         && !is_as_recorded
         && (!is_pod || recorded.connection == node.connection)
@@ -152,7 +153,8 @@ pub(super) fn mismatch(
     {
         return Some(mismatch);
     }
-    // The record is missing or outdated if another copy of the keys directory deployed the node.
+    // Finally, ask the running node for its directory, because the record is missing or outdated if
+    // another copy of the keys directory deployed the node.
     if is_pod || (has_data(found) && found.held.is_empty()) {
         return None;
     }
@@ -160,8 +162,10 @@ pub(super) fn mismatch(
     if !is_same_directory(&node.connection, &at, &node.data_dir) {
         return Some(Mismatch::Directory { at, expected: expected.directory, runs: true });
     }
-    // Without root, the binary is in the data directory. If that directory is deleted, no agent can
-    // start on the host, so the node's process is not found although the inventory is right.
+    // The directory is right, so the node seems to run on another host. One exception is an
+    // installation without root, whose binary is in the data directory. If that directory is
+    // deleted, no agent can start on the host, so the node's process is not found although the
+    // inventory is right.
     let was_deleted = is_as_recorded && node.layout == Layout::Own && !found.log;
     if was_deleted || node.connection == Connection::Local {
         return None;
@@ -198,7 +202,8 @@ fn compare(
     let is_one_host = other.connection == node.connection && other.directory != node.data_dir;
     let at = other.directory.clone();
     let expected = node.data_dir.clone();
-    match (is_one_host, !runs && has_data(found)) {
+    let is_stopped_with_two_logs = !runs && has_data(found);
+    match (is_one_host, is_stopped_with_two_logs) {
         (true, true) => Some(Mismatch::TwoLogs { at, expected }),
         (true, false) => Some(Mismatch::Directory { at, expected, runs }),
         // The two logins may lead to the same host, and so to the same log.

@@ -30,9 +30,12 @@ const ENTRIES_PER_UNIT: usize = 16;
 
 const WORD_BITS: usize = u64::BITS as usize;
 
-/// The index. A change's *position* counts from the oldest retained change, and so shifts when the
-/// history is compacted. The index therefore identifies changes by *sequence numbers*, which do not
-/// shift.
+/// The index. It refers to a change in three ways:
+///
+/// * The *position* counts from the oldest retained change, and so shifts when the history is
+///   compacted.
+/// * The *sequence number* does not shift.
+/// * The *offset* counts from the first change of the block.
 #[derive(Debug, Default)]
 pub struct KeyOrder {
     /// The blocks, keyed by the sequence number of their first change.
@@ -75,8 +78,10 @@ impl KeyOrder {
 impl Block {
     /// Removes the offsets below `first`, whose changes have been compacted.
     fn forget_before(&mut self, first: usize) {
-        if first < self.covered.start || first >= self.covered.end {
-            (self.covered, self.sorted) = (first..first, Vec::new());
+        if !self.covered.contains(&first) {
+            // The indexed range must begin at the oldest retained change, so start again there.
+            self.covered = first..first;
+            self.sorted = Vec::new();
         } else if first > self.covered.start {
             self.sorted.retain(|offset| usize::from(*offset) >= first);
             self.covered.start = first;
@@ -153,20 +158,28 @@ impl<'a> Search<'a> {
         let history = self.history;
         let keys = self.keys;
         let oldest = *self.oldest.get_or_insert_with(|| self.order.sync_with(history));
-        let offset = (oldest + index) % BLOCK_CHANGES;
-        let start = oldest + index - offset;
-        let key_at = |offset: u16| Some(&*history.get(start + usize::from(offset) - oldest)?.key);
-        let block = self.order.blocks.entry(start).or_default();
-        block.forget_before(oldest.saturating_sub(start));
-        if !block.covered.contains(&offset) {
+        // `oldest`, `sequence` and `block_start` are sequence numbers.
+        let sequence = oldest + index;
+        let from_offset = sequence % BLOCK_CHANGES;
+        let block_start = sequence - from_offset;
+        let key_at = |offset: u16| {
+            let position = block_start + usize::from(offset) - oldest;
+            Some(&*history.get(position)?.key)
+        };
+        let block = self.order.blocks.entry(block_start).or_default();
+        block.forget_before(oldest.saturating_sub(block_start));
+        if !block.covered.contains(&from_offset) {
             return block.grow(key_at);
         }
+        // The offsets of the matching changes are adjacent in `sorted`: they are `rest[..count]`.
         let first = block.sorted.partition_point(|it| key_at(*it) < Some(&keys.start()[..]));
         let rest = &block.sorted[first..];
         let count = rest.partition_point(|it| key_at(*it).is_some_and(|key| keys.contains(key)));
-        self.searched = index..index + block.covered.end - offset;
+        // Bit 0 of `found` stands for the change at position `index`, whose offset is
+        // `from_offset`. Matches before that change are skipped.
+        self.searched = index..index + block.covered.end - from_offset;
         self.found = vec![0; self.searched.len().div_ceil(WORD_BITS)];
-        for bit in rest[..count].iter().filter_map(|it| usize::from(*it).checked_sub(offset)) {
+        for bit in rest[..count].iter().filter_map(|it| usize::from(*it).checked_sub(from_offset)) {
             self.found[bit / WORD_BITS] |= 1 << (bit % WORD_BITS);
         }
         2 * SEARCH_WORK + (count + self.found.len()) / ENTRIES_PER_UNIT

@@ -142,8 +142,9 @@ pub fn encode_command(command: &Command, left: Option<Duration>) -> Bytes {
     encode_dated_command(command, left, None)
 }
 
-/// Like [`encode_command`], and adds a time before which no copy of the write was sent. Callers
-/// must pass `None` for `sent_after` below cluster version 8.
+/// Like [`encode_command`], and also records `sent_after`: the write was first sent at or
+/// after this time. The store needs it to refuse a delayed retry whose request ID it may have
+/// forgotten. Callers must pass `None` below cluster version 8.
 pub fn encode_dated_command(
     command: &Command,
     left: Option<Duration>,

@@ -208,7 +208,8 @@ fn leaked_leases_are_refused_and_shown_at_every_node() {
     let shared = sh(&cluster, &format!("{AS_APP} lease grant 1h")).expect(0).stdout();
     let puts = format!("put a/x/own v --ttl 1h && {AS_APP} put a/x/shared v --lease {shared}");
     sh(&cluster, &format!("{AS_APP} {puts}")).expect(0);
-    // `app` leaks leases until it reaches its limit. Other users can still write.
+    // `app` leaks leases, 600 per attempt, until they use twice the store's free memory, which is
+    // its limit. About 100 kB then remain free, so another user can still write 50 kB.
     poll_until("the leases are refused", || {
         let leak = format!("yes 'lease grant 1h' | head -n 600 | {AS_APP} --to node1 batch");
         sh(&cluster, &leak).stdout().contains("app has too many leases").then_some(())
@@ -231,6 +232,8 @@ fn leaked_leases_are_refused_and_shown_at_every_node() {
         let usage = cluster.ssh(node, "paxos usage --json").expect(0).json();
         let [count, bytes] =
             ["count", "bytes"].map(|field| usage["leases"][field].as_u64().unwrap());
+        // The leases fill about two thirds of the 350 kB that `data` left free, at about 500 bytes
+        // each. The bounds are loose, and only check that the report is plausible.
         assert!(count > 300 && (450..600).contains(&(bytes / count)), "{usage}");
         let own = sh(&cluster, &format!("{AS_APP} --to {node} usage --json")).expect(0).json();
         assert!(own["leases"].is_null(), "{own}");

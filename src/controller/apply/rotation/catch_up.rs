@@ -48,7 +48,8 @@ impl KeyManager<'_> {
     pub fn catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
         self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
             let (statuses, from_log) = self.query_nodes(hosts);
-            // A compromised host must not block its own revocation by claiming to be old.
+            // Refuse an unsupported release only if most nodes report one. Otherwise a compromised
+            // host could block its own revocation by claiming to be old.
             let too_old = statuses.iter().filter(|status| is_too_old(&status.version)).count();
             if 2 * too_old > self.cluster.topology.nodes.len() {
                 must_be_supported(&statuses)?;
@@ -58,6 +59,7 @@ impl KeyManager<'_> {
                 return Err(stuck.to_failure());
             }
             issuer.continue_with(catch_up.keys.clone())?;
+            // Learn the node keys that another copy of the keys directory has certified.
             let lists = hosts.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
             let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
             for node in &self.cluster.topology.nodes {

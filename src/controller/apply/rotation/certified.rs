@@ -77,8 +77,9 @@ impl KeyManager<'_> {
 }
 
 impl Issuer {
-    /// Renews a node's certificates if they are due. Does nothing if the node's key is revoked,
-    /// because other nodes would reject that key even with a new certificate.
+    /// Renews a node's certificates if they are due, and returns whether it did. `line` is the
+    /// node's public key in OpenSSH format. Does nothing if that key is revoked, because other
+    /// nodes would reject it even with a new certificate.
     pub(crate) fn renew_if_due(
         &self,
         node: &NodeSpec,
@@ -90,8 +91,8 @@ impl Issuer {
 }
 
 impl Certified {
-    /// Handles a signing result. If the CA's private key is unavailable, saves the error for later
-    /// and returns `None`. Other errors are returned immediately.
+    /// Handles a signing result. If the CA's private key is unavailable or signing was interrupted,
+    /// saves the error for later and returns `None`. Other errors are returned immediately.
     pub(crate) fn signed<T>(
         &mut self,
         outcome: Result<T, KeysError>,
@@ -134,11 +135,17 @@ impl Certified {
     /// Checks that a CA rotation may stop trusting the old CA. Fails if a node or person has no
     /// certificate from the new CA yet, and would therefore be locked out.
     pub(crate) fn may_drop(&self, role: CaRole, phase: Phase) -> Result<(), Failure> {
+        if phase != Phase::DroppingOld {
+            return Ok(());
+        }
+        let are_nodes_certified = self.unsigned_nodes.is_empty() && self.unread.is_empty();
         match role {
-            _ if phase != Phase::DroppingOld || role == CaRole::Root => Ok(()),
+            // The root key signs trust bundles, not certificates.
+            CaRole::Root => Ok(()),
             CaRole::Operator => self.must_be_complete(),
-            _ if self.unsigned_nodes.is_empty() && self.unread.is_empty() => Ok(()),
-            _ => self
+            // These CAs certify only nodes, so a person's missing certificate does not matter.
+            CaRole::Host | CaRole::Peer if are_nodes_certified => Ok(()),
+            CaRole::Host | CaRole::Peer => self
                 .fail_if_incomplete("a node has no new certificate, so the old CA stays trusted"),
         }
     }
@@ -162,7 +169,9 @@ impl Certified {
         )
     }
 
-    fn fail_if_incomplete(&self, otherwise: &str) -> Result<(), Failure> {
+    /// Fails if a node's key could not be read, or if a certificate could not be signed. In the
+    /// second case, the error message starts with `unsigned_message`.
+    fn fail_if_incomplete(&self, unsigned_message: &str) -> Result<(), Failure> {
         if !self.unread.is_empty() {
             let unread = self.unread.iter().cloned().map(Failure::from);
             let message = "not every node received a new certificate";
@@ -170,6 +179,6 @@ impl Certified {
         }
         let Some(why) = &self.unsigned else { return Ok(()) };
         let hint = format!("{}; {}", why.hint, resume_hint());
-        Err(Failure::new(why.code, format!("{otherwise}: {}", why.message), hint))
+        Err(Failure::new(why.code, format!("{unsigned_message}: {}", why.message), hint))
     }
 }

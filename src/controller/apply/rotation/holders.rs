@@ -88,8 +88,9 @@ impl KeyManager<'_> {
         Ok(Holders { certified, uncertified, ..Holders::default() })
     }
 
-    /// Returns the holders, including the sidecars that a delivery has `missed` or that cannot be
-    /// found. If there are any, records that the rotation has listed them.
+    /// Returns all holders, including sidecars. A sidecar is a holder if it is in `missed`, the
+    /// failures of the last delivery, or if it cannot be found. If there are any holders, records
+    /// that the rotation has paused.
     pub(super) fn announce_holders(
         &self,
         issuer: &Issuer,

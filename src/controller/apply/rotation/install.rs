@@ -17,6 +17,7 @@ use crate::keys::{ClusterKeys, KeyFile, KeysError};
 use paxos_ssh_interface::command::show::report::StatusReport;
 use paxos_ssh_interface::transport::pki::certify::Certificate;
 use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
@@ -41,7 +42,7 @@ impl KeyManager<'_> {
         key_in(&self.cluster.inspect_trust(node)?, node)
     }
 
-    /// Like [`KeyManager::key_of`], but fails unless the key was certified, from this or another
+    /// Like [`KeyManager::key_of`], but fails if the key was never certified, by this or another
     /// operator's keys directory. A compromised host could otherwise evade its revocation by
     /// reporting a new key.
     pub(super) fn certified_key_of(
@@ -202,9 +203,9 @@ fn check_cluster_and_bundle(
     }
     let ours = keys.trust_bundle();
     let mut installed = bundles_in(found).into_iter().filter_map(|text| keys.verify(text));
-    match installed
-        .find(|it| it.may_become(ours).is_err() || ours.lacks_revocation_of(it).is_some())
-    {
+    let is_newer =
+        |it: &Bundle| it.may_become(ours).is_err() || ours.lacks_revocation_of(it).is_some();
+    match installed.find(is_newer) {
         Some(newer) if gets_bundle => error(
             Newer::Bundle { there: newer.epoch, here: ours.epoch }.to_string(),
             &bundle_changed(),

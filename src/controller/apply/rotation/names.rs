@@ -43,8 +43,9 @@ fn record_file(name: &str) -> String {
 }
 
 impl<'a> KeyManager<'a> {
-    /// Inspects the reachable hosts that hold a node of this cluster. The contents of the files
-    /// `more` follow those of [`names::of_trust`].
+    /// Inspects the reachable hosts that hold a node of this cluster. Reads the files listed by
+    /// [`names::of_trust`], and then the files in `more`. Each result has their contents in that
+    /// order.
     fn installed(&self, keys: &ClusterKeys, more: Vec<String>) -> Vec<(&'a NodeSpec, HostState)> {
         let files = [names::of_trust(), more].concat();
         let nodes = &self.cluster.topology.nodes;
@@ -130,8 +131,9 @@ impl<'a> KeyManager<'a> {
         Ok((Target::Person(name.clone()), prints))
     }
 
-    /// Returns the plain keys that the inventory, or most hosts, list under `name`. One host alone
-    /// could list any key, to get that key revoked, so the other keys only cause a warning.
+    /// Returns the fingerprints of the plain keys that the inventory, or most hosts, list under
+    /// `name`. A key that too few hosts list only causes a warning. Otherwise a single compromised
+    /// host could get any key revoked by listing it.
     fn plain_keys_of(
         &self,
         keys: &ClusterKeys,
@@ -164,7 +166,8 @@ impl<'a> KeyManager<'a> {
         Ok(prints)
     }
 
-    /// Returns the keys that were certified for the sidecar `name`, here or according to its host.
+    /// Returns the fingerprints of the keys that were certified for the sidecar `name`. Both this
+    /// keys directory and the certificate on the sidecar's host are consulted.
     fn sidecar_keys_of(&self, keys: &ClusterKeys, name: &str) -> Result<Vec<String>, Failure> {
         let (own, others): (Vec<_>, Vec<_>) =
             keys.issued()?.into_iter().partition(|it| it.person.as_deref() == Some(name));

@@ -34,6 +34,8 @@ impl KeyManager<'_> {
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         let nodes = self.active(delivered);
+        // Do not publish a bundle that was withheld from a node, because that node would then get
+        // it from the log.
         if nodes.is_empty()
             || delivered.iter().any(|it| it.reached == DeliveryState::BundleWithheld)
         {
@@ -71,6 +73,7 @@ impl KeyManager<'_> {
         let (first, others): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
             nodes.iter().partition(|node| node.name == leader && !is_revoked(node));
         let command = format!("paxos trust publish --timeout {}ms", QUERY_TIMEOUT.as_millis());
+        // `or_else` skips the second group if the first has succeeded.
         let mut outcome = Err(String::new());
         for group in [first, others].iter().filter(|group| !group.is_empty()) {
             outcome = outcome.or_else(|_| client.run_on_all(group, &command, QUERY_TIMEOUT));

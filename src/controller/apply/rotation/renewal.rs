@@ -115,10 +115,15 @@ impl KeyManager<'_> {
         let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
         let (mut issuer, report) = self.issuer()?;
-        issuer.prepare(if is_scheduled { Signing::Operator } else { Signing::Nodes })?;
-        // Without the root key, the renewal still respects all revocations, but delivers no bundle.
-        let unmerged = issuer.merge().err().map(|why| why.with_code(Code::Internal));
-        let unmerged = unmerged.map(|why| Missed { name: "trust bundle".to_owned(), why });
+        // Load the CA keys before locking the hosts. A scheduled run does not know yet whether any
+        // node is due, so it loads the host and peer CAs later, if it needs them.
+        let signing = if is_scheduled { Signing::Operator } else { Signing::Nodes };
+        issuer.prepare(signing)?;
+        // If the local trust bundle and the hosts' bundles have diverged, their merge must be
+        // signed with the root key. If that fails, record the error and continue. The renewal then
+        // still respects all revocations, but delivers no bundle.
+        let merge_error = issuer.merge().err().map(|why| why.with_code(Code::Internal));
+        let unmerged = merge_error.map(|why| Missed { name: "trust bundle".to_owned(), why });
         let _exclusive = ClusterLock::of_installed(self.cluster, "keys renew", false)?;
         report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
         let now = SystemTime::now();
@@ -139,6 +144,7 @@ impl KeyManager<'_> {
             missed.extend(wanted.people().into_iter().map(maybe_revoked));
         }
         certified.end_with_operator(&issuer, on_step)?;
+        // `take_missed` has removed the nodes' errors, so any error left is the operator's.
         let operator = certified.unsigned.take();
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
         self.hand_out(issuer.keys(), wanted, &mut missed, on_step)?;
@@ -212,8 +218,9 @@ impl KeyManager<'_> {
         Err(unfinished(message, reasons, ctl_hint!("then deliver them: {}", "keys renew")))
     }
 
-    /// Writes the newest credentials to the requested Secrets and folders, except for the names
-    /// whose renewal is `missed`. Adds the failures to `missed`.
+    /// Writes the newest credentials to the requested Secrets and folders. Skips the people and
+    /// applications that are already in `missed`, because their renewal failed. If a write fails,
+    /// adds the error to `missed`.
     fn hand_out(
         &self,
         keys: &ClusterKeys,

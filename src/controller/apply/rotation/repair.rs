@@ -70,6 +70,7 @@ impl KeyManager<'_> {
         let nodes = self.cluster.named_nodes(&[])?;
         let mut repair = self.cluster.with_hosts(&nodes, |hosts| self.plan_for(issuer, hosts))?;
         self.must_agree_on_time()?;
+        // Try the host CA first, because its holders include those of the operator CA.
         let mut roles = [CaRole::Host, CaRole::Operator].into_iter();
         if let Some(role) = roles.find(|role| repair.trust.changes(*role)) {
             repair.holders = self.holders(issuer.keys(), role)?;
@@ -77,6 +78,8 @@ impl KeyManager<'_> {
         Ok(repair)
     }
 
+    /// Plans the repaired trust bundle from the bundles on the `reached` hosts, and finds the nodes
+    /// that must be reset before they accept it. Leaves `holders` empty.
     fn plan_for(&self, issuer: &Issuer, reached: &Hosts<'_>) -> Result<Repair, Failure> {
         let keys = issuer.keys();
         let strangers = must_be_one_cluster(keys, reached)?;
@@ -88,7 +91,9 @@ impl KeyManager<'_> {
         let verified = Vec::from_iter(by_text.values());
         let mut trust = issuer.plan_repair(&verified)?;
 
-        // `ahead` has the nodes which claim that the root key was replaced. They keep their bundle.
+        // Examine the bundles that did not verify. `retired` collects those that a revoked root key
+        // has signed. `ahead` collects the nodes which claim that the root key was replaced. These
+        // nodes keep their bundle.
         let mut retired = Vec::new();
         let mut ahead = Vec::new();
         let mut reset = Vec::new();
@@ -113,9 +118,11 @@ impl KeyManager<'_> {
                 bundle.roots(&trust.root).iter().any(|it| it.key_data() == trust.root.key_data())
             };
             let active = text_in(found, names::BUNDLE).or(text_in(found, identity::BUNDLE));
+            let follows_other_root =
+                active.is_some_and(|text| !by_text.get(text).is_some_and(lists_root));
             if is_ahead {
                 ahead.push(node.name.as_str());
-            } else if active.is_some_and(|text| !by_text.get(text).is_some_and(lists_root)) {
+            } else if follows_other_root {
                 reset.push(node.name.clone());
             }
         }
@@ -217,8 +224,8 @@ impl KeyManager<'_> {
     }
 }
 
-/// Fails if the nodes in `ahead`, which claim that the root key was replaced, are at least half of
-/// the `counted` nodes.
+/// Fails if at least half of the `counted` nodes claim that the root key was replaced. `ahead`
+/// lists the nodes that make this claim.
 fn must_be_minority(ahead: &[&str], counted: usize) -> Result<(), Failure> {
     let Some(first) = ahead.first() else { return Ok(()) };
     if ahead.len() * 2 < counted {

@@ -9,7 +9,10 @@ use paxos_ssh_interface::wire::error::Failure;
 
 impl KeyManager<'_> {
     /// Delivers the newest trust bundle and certificates to every node, and continues any
-    /// unfinished rotation of a CA or a node key.
+    /// unfinished rotation of a CA or a node key. A CA rotation stops at `goal`. `take_over` takes
+    /// the hosts' locks even if another run holds them.
+    ///
+    /// Returns the result of the CA rotation, if there was one, and the outcome for each node.
     pub fn resume(
         &self,
         goal: Goal,

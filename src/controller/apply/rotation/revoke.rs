@@ -66,8 +66,9 @@ impl KeyManager<'_> {
         failure.map_or(Ok(delivered), |(_, why)| Err(why))
     }
 
-    /// Like `revoke`, with an existing `issuer`. Pass `None` for `take_over` if the hosts are
-    /// already locked.
+    /// Like `revoke`, with an existing `issuer`. If `take_over` is `Some`, this function locks the
+    /// hosts, and the value has the same meaning as in `revoke`. Pass `None` if the caller has
+    /// already locked them.
     pub(crate) fn revoke_by<'a>(
         &self,
         issuer: &mut Issuer,
@@ -82,9 +83,9 @@ impl KeyManager<'_> {
         // certificate look expired, which would leave it unrevoked. So check expiry against the
         // earlier of two times: the nodes' time and this machine's time.
         let earliest = now.min(SystemTime::now());
+        let cause = cause.into();
         // Validate the target before locking the hosts. Otherwise, a command with a mistyped name
         // and `take_over` would take the locks from another `paxos-ctl`, and then fail anyway.
-        let cause = cause.into();
         let earlier = issuer.keys().signed_for(cause)?;
         let (target, prints) = self.with_keys_of_name(issuer.keys(), target, on_step)?;
         let target = &target;
@@ -93,6 +94,7 @@ impl KeyManager<'_> {
             // An earlier run has already signed a bundle with this revocation. The bundle only has
             // to be delivered, so the root key is not needed.
             _ if earlier.is_some() => {}
+            // Load the root key only if a new bundle may have to be signed.
             Ok(changes) if changes || is_person => issuer.prepare(Signing::Bundle)?,
             Ok(_) => {}
             Err(error) => return Err(refusal(error, target)),

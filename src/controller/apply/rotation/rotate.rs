@@ -98,8 +98,10 @@ pub struct Rotated {
     pub is_paused: bool,
 }
 
-/// Returns the last stage in which users' old files still work, and the goal that stops there. The
-/// stage after it gives the nodes certificates from the new host CA, or drops the old operator CA.
+/// Returns the stage in which a rotation of the `role` CA pauses, and the goal that stops there.
+/// This is the last stage in which users' old files still work. The next stage gives the nodes
+/// certificates from the new host CA, or drops the old operator CA. Returns `None` for the CAs on
+/// which users' files do not depend.
 fn pause_of(role: CaRole) -> Option<(Phase, Goal)> {
     match role {
         CaRole::Host => Some((Phase::Learning, Goal::Learned)),
@@ -172,7 +174,8 @@ fn steps(role: CaRole, phase: Phase, goal: Goal, mut epoch: u64, nodes: &[String
 
 impl KeyManager<'_> {
     /// Returns the remaining steps of any unfinished rotation, followed by the steps of a new
-    /// rotation for `role`. Returns no steps if the command would be refused.
+    /// rotation for `role`. If `role` is `None`, no new rotation is planned. Returns no steps if
+    /// the command would be refused.
     pub fn plan_rotation(
         &self,
         CatchUp { keys, foreign_rotation, .. }: &CatchUp,
@@ -180,8 +183,11 @@ impl KeyManager<'_> {
         goal: Goal,
     ) -> Result<Vec<CaStep>, Failure> {
         let is_resumed = role.is_none();
+        // Plans one rotation, starting at `phase`.
         let part = |role, phase| -> Result<_, Failure> {
             let mut goal = goal;
+            // End the plan at the pause if the rotation would pass it and lock users out. A resumed
+            // rotation that has already paused does not pause again.
             if let Some((last, pause)) = pause_of(role)
                 && [Phase::Settled, Phase::Learning, last].contains(&phase)
                 && ![Goal::Learned, Goal::Undone].contains(&goal)
@@ -265,7 +271,8 @@ impl KeyManager<'_> {
     }
 
     /// Repeats the current stage of a rotation, and continues until `goal` is reached. Pauses
-    /// before it locks users out, unless `has_paused` says that the operator has seen them.
+    /// before it locks users out. Set `has_paused` if an earlier run has already listed those
+    /// users, in which case the rotation does not pause again.
     pub(super) fn continue_rotation(
         &self,
         issuer: &mut Issuer,
@@ -276,6 +283,8 @@ impl KeyManager<'_> {
     ) -> Result<Rotated, Failure> {
         let is_returning =
             matches!(issuer.keys().phase(role)?, Phase::Returning | Phase::DroppingNew);
+        // A rollback drops the new operator CA. Another copy of the keys directory may have used
+        // that CA for the sidecars, so all of them must be contacted.
         if role == CaRole::Operator && (goal == Goal::Undone || is_returning) {
             sidecars::forget_deliveries(self.cluster, issuer.keys())?;
         }
@@ -317,6 +326,7 @@ impl KeyManager<'_> {
                         if is_last_safe_stage && goal != Goal::Undone && !has_paused {
                             holders = self.announce_holders(issuer, role, missed)?;
                         }
+                        // Pause by skipping the steps that start the next stage.
                         if !holders.is_empty() {
                             break;
                         }

@@ -64,6 +64,7 @@ impl KeyManager<'_> {
         let (mut issuer, report) = self.issuer()?;
         report.must_own_rotation()?;
         let under_way = issuer.keys().rotating()?;
+        // A CA rotation must be finished first, unless only the last stage of a rollback is left.
         if let Some((role, _)) = under_way.filter(|(_, phase)| *phase != Phase::DroppingNew) {
             let message = format!("the {role} CA is being replaced; {name} keeps its key");
             let hint = ctl_hint!("finish that first: {}", "keys resume");
@@ -119,7 +120,8 @@ impl KeyManager<'_> {
         let mut line = self.installed_key(node)?;
         let mut key = parse_public(&record, &line)?;
         let old = issuer.keys().replaced(name)?;
-        // The node still uses the old key. Otherwise an earlier run has already switched it.
+        // Generate a new key only if the node still uses the old key. Otherwise an earlier run has
+        // already made the node switch.
         if old.is_some_and(|old| old.key_data() == key.key_data()) {
             on_step(&format!("{name}: make another key on its host"))?;
             line = host.next_node_key(&paths, name)?;

@@ -149,8 +149,9 @@ fn of_cluster(cluster: &Cluster, job: &Job<'_>, verb: &[&str], more: &[String]) 
     [service, timer]
 }
 
-/// Returns the lines with which a service finds Ansible, its configuration and its vault password
-/// as this process does. Only variables that hold paths are copied, because all can read a unit.
+/// Returns the unit lines that let a service find Ansible, its configuration and its vault password
+/// in the same way as this process. Only variables that hold paths are copied, because every user
+/// can read a unit file.
 fn ansible_settings() -> String {
     let mut lines = String::new();
     if let Ok(directory) = std::env::current_dir() {

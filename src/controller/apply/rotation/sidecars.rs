@@ -66,7 +66,8 @@ fn certified(
     all
 }
 
-/// Renews the certificates that are due, keeping their permissions, and delivers them.
+/// Renews the certificates that are due, keeping their permissions, and delivers them. Also
+/// refreshes the sidecars' TLS and password files.
 pub(crate) fn renew(
     cluster: &Cluster,
     issuer: &Issuer,
@@ -107,7 +108,10 @@ pub(crate) fn renew(
                 sidecar.name()
             ))?;
         }
-        let failure = copied.map_or_else(Some, |found| found.fault(sidecar.name()));
+        let failure = match copied {
+            Ok(found) => found.fault(sidecar.name()),
+            Err(failure) => Some(failure),
+        };
         result.missed.extend(failure.map(|failure| (sidecar.key_name(), failure)));
     }
     result.next_due = all.iter().filter_map(|(_, one)| time_with_left(one, RENEW_BEFORE)).min();
@@ -370,18 +374,22 @@ fn files_to_deliver(
 ) -> Result<Files, Failure> {
     let keys = issuer.keys();
     let mut files = sidecar.key_files(keys)?;
-    let Some(local) = certificate_in(&files).filter(|_| !is_as_delivered(sidecar, installed))
-    else {
+    // If nobody else has changed the host's files, there are no permissions to reconcile.
+    if is_as_delivered(sidecar, installed) {
         return Ok(files);
-    };
+    }
+    let Some(local) = certificate_in(&files) else { return Ok(files) };
     let permissions = current_permissions(keys, sidecar, &local, installed)?;
-    let can_wait = sidecar.rights_in(installed).is_some_and(|on_host| Some(on_host) != permissions)
-        && !needs_certificate(keys, installed);
+    let would_change =
+        sidecar.rights_in(installed).is_some_and(|on_host| Some(on_host) != permissions);
+    let can_wait = would_change && !needs_certificate(keys, installed);
     if permissions.is_none() && can_wait {
         on_step(&conflict_warning(sidecar))?;
     }
-    match permissions.filter(|_| !can_wait) {
+    let to_deliver = if can_wait { None } else { permissions };
+    match to_deliver {
         None => _ = files.remove(CERTIFICATE),
+        // The local certificate already has these permissions.
         Some(permissions) if sidecar.rights_in(&files).as_ref() == Some(&permissions) => {}
         Some(permissions) => {
             sign_again(issuer, sidecar, &local, permissions)?;

@@ -133,8 +133,8 @@ impl CredentialsFolder {
     }
 
     /// Fails if writing the credentials would overwrite someone else's file, or leave a key that
-    /// does not match the certificate. `subject` is the certified key, unless it is yet to be
-    /// generated.
+    /// does not match the certificate. `subject` is the key to be certified, or `None` if that key
+    /// has not been generated yet.
     pub fn check(&self, keys: &ClusterKeys, subject: Option<&PublicKey>) -> Result<(), Failure> {
         self.check_installed(keys, subject, &self.installed(self.open(keys)?.as_ref())?)
     }
@@ -161,6 +161,9 @@ impl CredentialsFolder {
         }
         let has_private_key = subject.is_none_or(|key| keys.has_private_key(name, key));
         let text = &installed.key;
+        // Accept the key file if it holds the certified key. If `write` can supply that key, also
+        // accept an earlier key that was generated for this name. A file that cannot be parsed is
+        // accepted only if it is empty or will not be overwritten.
         let is_usable = match PrivateKey::from_openssh(text.trim()) {
             Ok(key) if subject.is_some_and(|it| it.key_data() == key.public_key().key_data()) => {
                 true
@@ -224,6 +227,7 @@ impl CredentialsFolder {
         let generated = self.ssh_config_after(&installed.config, cluster, keys, files_in)?;
         let before = Some(installed.config).filter(|text| !text.is_empty());
         let (config, is_edited) = own_lines::updated(before.as_deref(), &generated);
+        // Keep a copy of an ssh_config that was edited by hand.
         if let Some(before) = before
             && is_edited
         {

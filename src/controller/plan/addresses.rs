@@ -5,11 +5,14 @@ use crate::desired::Topology;
 use crate::facts::found::Facts;
 use std::collections::BTreeSet;
 
-/// Inserts the steps before the first step that needs connected nodes.
+/// Adds the steps `SendAddresses` and `RestartToMove` where they are needed. They go before the
+/// first step that needs connected nodes.
 ///
 /// If a member moves, all nodes need the inventory's addresses. A node that accepts no inbound
-/// connections always needs them, because it must itself connect to a new member. If the members
-/// change, these nodes get the addresses even if the plan is limited to `only` some other nodes.
+/// connections always needs them, because it must itself connect to a new member.
+///
+/// `only` limits the plan to some nodes. If the membership changes, the addresses are sent
+/// regardless of that limit.
 pub(super) fn add_address_steps(
     topology: &Topology,
     facts: &Facts,

@@ -59,9 +59,10 @@ pub fn check_options(topology: &Topology, facts: &Facts) -> Result<(), Failure> 
 /// running, because it keeps voting until it is stopped. The `rehearsal` module checks separately
 /// whether it is safe to stop that node.
 fn must_have_quorum_to_replace(facts: &Facts) -> Result<(), Failure> {
-    let Some(now) = facts.members().filter(|_| !facts.options.replace.is_empty()) else {
+    if facts.options.replace.is_empty() {
         return Ok(());
-    };
+    }
+    let Some(now) = facts.members() else { return Ok(()) };
     let is_gone = |name: &&str| {
         let found = facts.nodes.get(*name).filter(|found| found.unreachable.is_none());
         found.is_some_and(|found| found.running.is_none() && facts.has_lost_log(name, found))
@@ -96,6 +97,8 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
     let Some(now) = facts.members() else {
         return Vec::new();
     };
+    // While a node is waiting to join, no member is removed. `going` then has only the nodes that
+    // are no longer members, but may still have to be stopped or revoked.
     let may_go = awaited(topology, &now, usable).is_none();
     let going = facts.options.remove.iter();
     let going: Vec<&String> = going.filter(|name| may_go || now.member(name).is_none()).collect();
@@ -215,9 +218,9 @@ pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker
     }
     // Whether an acceptor without a vote has a log, and is not being replaced.
     let is_left = |name: &&String| {
-        let founds = facts.nodes.get(*name);
+        let found = facts.nodes.get(*name);
         topology.node(name).is_some_and(|node| node.acceptor)
-            && founds.is_some_and(|found| found.log)
+            && found.is_some_and(|found| found.log)
             && !facts.options.replace.contains(name)
     };
     facts.voteless.iter().filter(is_left).cloned().map(Blocker::NoVote).collect()

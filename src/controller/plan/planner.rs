@@ -84,7 +84,8 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     let topology = &*scaled(topology, facts);
     let mut plan = Plan { notes: topology.warnings.clone(), ..Plan::default() };
     let nothing = NodeFacts::default();
-    // `logs` lists the nodes that have a write-ahead log or are running.
+    // `usable` lists the nodes that can be deployed to. `logs` lists the nodes that have a
+    // write-ahead log or are running.
     let mut usable = Vec::new();
     let mut logs = Vec::new();
     let members = facts.members();
@@ -126,7 +127,8 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     if plan.fatal_blocker().is_none() {
         let raise = if plan.blockers.is_empty() { first_raise(facts) } else { None };
         plan.steps = steps(&usable, facts, access);
-        // A raise needs all nodes of the inventory, so it follows the steps that let nodes join.
+        // A raise needs all nodes of the inventory, so it normally follows the membership changes,
+        // which let nodes join. If members only move, the raise comes first.
         let only_moves = changes.iter().all(|step| matches!(step.action, Action::Move(_)));
         if let Some(version) = raise {
             let position = if only_moves { 0 } else { changes.len() };
@@ -162,8 +164,9 @@ struct Usable<'a> {
 
 /// Returns the steps for the cluster and these nodes, in order.
 fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) -> Vec<Step> {
-    // `those` selects among all usable nodes. `established` leaves out the nodes that start empty
-    // or restart at a new address, because the membership steps start them.
+    // These closures return the names of the nodes that satisfy a condition. `those` considers all
+    // usable nodes. `established` leaves out the nodes that start empty or restart at a new
+    // address, because the membership steps start them.
     let names = |is_wanted: &dyn Fn(&Usable<'_>) -> bool| -> Vec<String> {
         usable.iter().filter(|node| is_wanted(node)).map(|node| node.name.to_owned()).collect()
     };
@@ -193,6 +196,7 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
         let is_due = keys || settings.is_some();
         steps.extend(is_due.then(|| Step::of(Action::Install { keys, settings }, name)));
     }
+    // Consecutive nodes with the same change of access share one step.
     let changing = those(&|name, _| access.contains_key(name));
     for nodes in changing.chunk_by(|one, next| access[&**one] == access[&**next]) {
         steps

@@ -20,10 +20,12 @@ use std::collections::BTreeSet;
 pub fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &mut Plan) {
     let may_be_refused =
         |step: &Step| step.action == Action::Restart || step.action.changes_members();
-    let Some(members) = facts.members().filter(|_| plan.steps.iter().any(may_be_refused)) else {
+    if !plan.steps.iter().any(may_be_refused) {
         return;
-    };
-    // The saved names apply only if the membership has not changed since they were saved.
+    }
+    let Some(members) = facts.members() else { return };
+    // The state file lists the members that were removed last. That list applies only if the
+    // membership has not changed since it was saved.
     let last_removed = facts.state.iter().filter(|state| Membership::from(*state) == members);
     let last_removed = last_removed.flat_map(|state| state.last_removed.clone()).collect();
     let leader = facts.leader.clone();
@@ -64,8 +66,8 @@ fn down(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
     members.map(|member| member.name).filter(is_down).collect()
 }
 
-/// Returns an error if the plan changes the members although the inventory lacks one that is to
-/// stay. The inventory is then probably outdated, and so are the changes that follow from it.
+/// Returns an error if the plan changes the membership while a member is neither in the inventory
+/// nor being removed. The inventory is then probably outdated, and so are the planned changes.
 fn unlisted(
     topology: &Topology,
     facts: &Facts,

@@ -20,6 +20,8 @@ use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
+/// Adds the steps that deploy the sidecars in `specs`, and the steps that remove all other
+/// sidecars.
 pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan) {
     let unknown = facts.sidecars.iter().filter_map(|one| one.as_ref().err().cloned());
     plan.blockers.extend(unknown.map(|failure| Blocker::Skipped(None, failure)));
@@ -31,6 +33,8 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     for (one, spec) in all {
         let first_step = plan.steps.len();
         if let Some(Err(mut failure)) = spec.map(|spec| deploy(one, spec, facts, plan)) {
+            // If the error prevents a reduction of the sidecar's permissions, report that its old
+            // certificates are still valid.
             let mut added = plan.steps.iter().skip(first_step).filter_map(Step::of_sidecar);
             let revokes = added.any(|(_, action)| *action == SidecarAction::RevokeOld);
             if one.is_narrowed && !one.has_lost_access && !revokes {
@@ -239,8 +243,9 @@ fn needs_program(one: &SidecarFacts, sum: Option<&String>) -> Result<bool, Failu
     Ok(sum != Some(&program.sum) && one.kept_binary.is_none())
 }
 
-/// Fails if the sidecar's binary is newer than that of nodes which stay below the cluster version
-/// that it needs. Newer nodes raise the version by themselves.
+/// Fails if the sidecar's binary is newer than the nodes' binaries, and needs a cluster version
+/// that the cluster will not reach. Nodes that are as new as the sidecar raise the version by
+/// themselves.
 fn nodes_must_be_ready(one: &SidecarFacts, facts: &Facts) -> Result<(), Failure> {
     let Some(version) = facts.version else { return Ok(()) };
     let is_newer = one.program.1.clone()?.cluster_versions.1 > first_version(facts);

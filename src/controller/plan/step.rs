@@ -112,6 +112,7 @@ pub enum Action {
     /// Permanently records the cluster's ID and initial members.
     Form,
     /// Writes a node's certificates and trust bundle, and its settings file if `settings` is set.
+    /// `keys` is true if the certificates or the bundle on the host are outdated.
     Install { keys: bool, settings: Option<String> },
     /// Writes the access control lists.
     SetAccess(Box<Access>),
@@ -179,8 +180,8 @@ pub enum SidecarAction {
     SetUsers(String),
     Remove,
     Revoke,
-    /// Delivers the revocation of the earlier certificates, which `Certify` has signed together
-    /// with a certificate that has fewer permissions.
+    /// Delivers the revocation of the sidecar's earlier certificates. `Certify` signs that
+    /// revocation when it issues a certificate with fewer permissions.
     RevokeOld,
 }
 

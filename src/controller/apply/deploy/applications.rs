@@ -32,7 +32,8 @@ fn permissions_file(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.keys_dir.join("people").join(format!("{name}{SUFFIX}"))
 }
 
-/// Returns the change from the recorded permissions of `name` to `after`, if they differ.
+/// Returns the change from the recorded permissions of `name` to `after`, if they differ. `after`
+/// is `None` for an application that is being removed.
 pub fn change_of(cluster: &Cluster, name: &str, after: Option<String>) -> Option<Change> {
     let before = fs::read_to_string(permissions_file(cluster, name)).ok();
     (before != after).then(|| Change { who: format!("application {name}"), before, after })
@@ -56,8 +57,9 @@ pub fn removed(cluster: &Cluster, listed: &[Application]) -> Result<Vec<String>,
     Ok(names.filter(is_removed).map(str::to_owned).collect())
 }
 
-/// Returns whether `keys revoke` has revoked `name`. A narrowing by another copy of the keys
-/// directory also revokes the last certificate, but leaves the key valid.
+/// Returns whether both the key and the last certificate of `name` are revoked, which is the result
+/// of `keys revoke`. Checking only the certificate is not enough: another copy of the keys
+/// directory also revokes it when reducing the permissions, but leaves the key valid.
 fn is_fully_revoked(cluster: &Cluster, keys: &ClusterKeys, name: &str) -> bool {
     let is_key_done = keys.generated_key(name).is_none_or(|key| {
         // Revoking a name spares a key that the inventory lists under another name.

@@ -97,6 +97,8 @@ pub fn destroy_and_report(
         let message = format!("cannot remove {}: {error}", cluster.keys_dir.display());
         Failure::new(Code::Internal, message, "fix its permissions and run destroy again")
     };
+    // A new cluster starts without revocations. If it adopted the CAs that the operator supplied,
+    // it would accept the revoked certificates again.
     if may_have_revoked {
         supplied::retire_cas(&cluster.keys_dir, name).map_err(remove_error)?;
     }
@@ -135,7 +137,7 @@ fn remove_keys(directory: &Path, cluster: &str) -> io::Result<Vec<PathBuf>> {
         left = remove_except_kept(&people, names.collect())?;
     }
     left.extend(remove_except_kept(directory, key_names())?);
-    // The list already has the files in that folder.
+    // Do not list the folder `people` itself, because `left` already lists the files in it.
     left.retain(|path| *path != people);
     keys::ignored::forget(directory, &mut left)?;
     Ok(left)
@@ -154,7 +156,7 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
             "run paxos-ctl as the owner of that directory, or specify another with --keys-dir";
         return Err(Failure::new(Code::BadSettings, message, hint));
     }
-    // An earlier `destroy` has left the supplied keys behind.
+    // Ignore the keys that the operator supplied, because an earlier `destroy` leaves them behind.
     let kept = supplied::files(&cluster.keys_dir, name);
     let is_ours = |path: &Path| path.exists() && !kept.iter().any(|file| file.starts_with(path));
     let ours = key_names().iter().any(|name| is_ours(&cluster.keys_dir.join(name)));

@@ -197,8 +197,9 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     Err(Failure::new(Code::Denied, message, format!("{first}: --confirm {name}:{wanted}")))
 }
 
-/// Returns whether the node belongs to another cluster than the keys directory. That can be so
-/// despite a known root key, because a supplied root key outlives `destroy`.
+/// Returns whether the node belongs to a different cluster than the keys directory does. Two
+/// clusters can have the same root key, because `destroy` keeps a root key that the operator
+/// supplied.
 fn has_other_cluster_id(cluster: &Cluster, node: &NodeSpec) -> bool {
     let Ok(Some(keys)) = cluster.open_keys() else { return false };
     cluster.with_hosts(&[node], |hosts| {

@@ -59,6 +59,7 @@ struct ChangeResponse {
     error: Option<Failure>,
 }
 
+/// Parses the response of `node`. Returns the member that must be restarted, if any.
 fn parse_response(node: &str, output: &CommandOutput) -> Result<Option<String>, Failure> {
     match serde_json::from_slice::<ChangeResponse>(&output.stdout) {
         Ok(ChangeResponse { error: Some(failure), .. }) => Err(failure.received()),
@@ -278,10 +279,13 @@ impl NodeManager<'_> {
             self.promote(node, LEARNER)?;
             has = LEARNER;
         }
-        if has.with(wanted) != has || wanted == has {
+        let gains_roles = has.with(wanted) != has;
+        // Also wait if the roles stay the same. A plan uses such a step to let a node with an empty
+        // log catch up.
+        if gains_roles || wanted == has {
             self.wait_for_log(node)?;
         }
-        if has.with(wanted) != has {
+        if gains_roles {
             self.promote(node, wanted)?;
             has = has.with(wanted);
         }
@@ -329,7 +333,8 @@ impl NodeManager<'_> {
         self.wait_with_progress(node, "catch up", |status| status.applied_slot >= chosen)
     }
 
-    /// Polls a node's status until `is_done` holds. Fails if the node stops making progress.
+    /// Polls a node's status until `is_done` holds. Fails if the node stops making progress. `what`
+    /// completes the error message "NODE did not ...".
     fn wait_with_progress(
         &self,
         node: &NodeSpec,

@@ -33,13 +33,15 @@ use std::time::SystemTime;
 const LOST_KEY: &str = "lost_key.pub";
 
 impl Deployer<'_> {
+    /// Removes `name` from the membership. Refuses to do so if a step has failed on any node.
     pub(super) fn remove_member(&mut self, name: &str) -> Result<(), Failure> {
         if let Some((node, Failure { code, message, hint, .. })) = self.failed.first_key_value() {
             let message =
                 format!("{name} stays a member, because a step failed on {node}: {message}");
             return Err(Failure::new(*code, message, hint.clone()));
         }
-        // Afterwards, the nodes no longer tell which key belongs to this name.
+        // Record the key now, for its later revocation. After the removal, the nodes no longer
+        // report which key belongs to this name.
         if let Some(key) = self.facts.unrevoked.get(name) {
             self.issuer.record_node_key(name, key)?;
         }
@@ -170,7 +172,8 @@ impl Deployer<'_> {
         let (Some(status), Some(state)) = (newest(&responses), &mut self.state) else {
             return Ok(());
         };
-        // Later commands connect to the recorded addresses.
+        // Later commands connect to the saved addresses. So save the report only if each address is
+        // either saved already, or confirmed by the inventory or by most nodes.
         let recorded = state.known().members;
         let is_credible = |member: &MemberReport| {
             recorded.iter().any(|it| it.name == member.name && it.address == member.address)

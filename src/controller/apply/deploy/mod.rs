@@ -156,8 +156,9 @@ pub fn apply(
     merge_failures(failures.chain(deployer.faults).collect()).map_or(path, Err)
 }
 
-/// Returns whether a step needs the locks of all hosts. The other steps must also work while a
-/// node's disk is full, because they may withdraw a sidecar's access.
+/// Returns whether a step changes the nodes, and therefore needs the locks of all hosts. The other
+/// steps may withdraw a sidecar's access, so they must work even if a full disk prevents locking a
+/// host.
 fn changes_nodes(step: &Step) -> bool {
     step.of_sidecar().is_none() && step.action != Action::SendAddresses
 }
@@ -181,6 +182,9 @@ pub fn merge_failures(failures: Vec<Failure>) -> Option<Failure> {
 }
 
 impl<'a> Deployer<'a> {
+    /// Executes `steps` in this order: uploads, installations, the steps that need connected nodes,
+    /// and sidecars. After the uploads, checks that the plan is still current. Returns the path of
+    /// the generated ssh_config.
     fn execute(
         &mut self,
         steps: &[Step],
@@ -213,7 +217,9 @@ impl<'a> Deployer<'a> {
         if self.facts.reported.is_some() {
             self.remember_members()?;
         }
-        // A restore that is resumed has no step for the revocations that it has already inherited.
+        // Publish the trust bundle after a merge, or if a new cluster starts with revocations. The
+        // second case is not read from the steps, because a resumed restore has no step for the
+        // revocations that it has already inherited.
         let is_restored = self.state.as_ref().is_some_and(|state| state.backup.is_some());
         let is_new = is_restored || self.facts.state.is_none();
         let has_revocations = !self.issuer.keys().trust_bundle().revocations.is_empty();
@@ -229,9 +235,10 @@ impl<'a> Deployer<'a> {
         Ok(ssh_config)
     }
 
-    /// Returns the step without the nodes that have failed, unless nothing is left of it.
+    /// Returns the step without the nodes that have failed, or `None` if the step must be skipped.
     fn without_failed(&self, step: &Step) -> Option<Step> {
-        // A node that has failed may still run, and must then find the other members.
+        // A failed node still gets the addresses, because it may be running and must then find the
+        // other members.
         let needs_addresses = |name: &&String| {
             step.action == Action::SendAddresses
                 && self.facts.nodes.get(*name).is_some_and(|it| it.log || it.genesis_waiting)
@@ -256,8 +263,9 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    /// Executes a step. If the deployment can continue without the nodes on which the step fails,
-    /// returns the outcome for each node.
+    /// Executes a step. For some kinds of step, the deployment can continue without the nodes on
+    /// which the step fails. The result then has one outcome for each node. For the other kinds, it
+    /// is empty.
     ///
     /// An `Err` from a node's step stops the whole deployment. For example, after a failed restart,
     /// the next node must not be stopped. `deploy_sidecars` handles the errors of sidecars.
@@ -363,7 +371,10 @@ impl<'a> Deployer<'a> {
     fn keep_replaced_program(&mut self, on_step: StepCallback<'_>) -> Result<(), Failure> {
         let cluster = self.cluster;
         let nodes = download_sources(self.cluster, self.facts);
-        let Some(state) = self.state.as_mut().filter(|_| !nodes.is_empty()) else { return Ok(()) };
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        let Some(state) = self.state.as_mut() else { return Ok(()) };
         let new = Program::of(&cluster.executable(Some(state), nodes[0].0))?;
         let kept = match FetchedBinary::from_hosts(cluster, nodes)? {
             Ok(fetched) => fetched.keep(cluster, &new)?,
@@ -445,6 +456,7 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
+    /// Writes a node's credentials. Also writes its settings file, if `settings` is given.
     fn install(&self, node: &NodeSpec, settings: Option<&str>) -> Result<(), Failure> {
         self.check_lists(node)?;
         let found = self.cluster.inspect_trust(node)?;

@@ -36,12 +36,9 @@ impl Deployer<'_> {
             // bundles (`stuck`) must not have appeared or disappeared.
             let is_same = catch_up.keys.trust_bundle() == self.issuer.keys().trust_bundle();
             let was_stuck = self.facts.catch_up.iter().any(|it| it.stuck.is_some());
-            unchanged(
-                "the hosts",
-                "trust bundle",
-                &(true, was_stuck),
-                &(is_same, catch_up.stuck.is_some()),
-            )?;
+            let is_stuck = catch_up.stuck.is_some();
+            unchanged("the hosts", "trust bundle", &true, &is_same)?;
+            unchanged("the hosts", "trust bundle", &was_stuck, &is_stuck)?;
         }
         for (name, planned) in &self.facts.nodes {
             compare_node(name, planned, now.nodes.get(name).ok_or_else(stale_plan_error)?)?;

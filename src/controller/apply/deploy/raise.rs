@@ -121,7 +121,9 @@ impl NodeManager<'_> {
         let supported = responses.values().flatten().map(|status| status.cluster_versions.1);
         let newest = supported.fold(wanted, u16::min);
         (cluster_version(&responses)? + 1..=newest).try_for_each(|next| self.raise(next))?;
-        // A node is degraded until it has learned of the raise. Other faults only delay the run.
+        // Wait briefly for all nodes to learn of the raise, because until then they report that
+        // they are degraded. A timeout is ignored, because a node may be unhealthy for another
+        // reason.
         let is_healthy = |status: &StatusReport| status.health == "healthy";
         poll_unless_stopped(Duration::ZERO, SPREAD_TIMEOUT, SPREAD_POLL, || {
             Ok(self.query_all().values().flatten().all(is_healthy).then_some(()))
@@ -129,6 +131,8 @@ impl NodeManager<'_> {
         Ok(())
     }
 
+    /// Implements [`raise_version`]: checks that every member supports `next`, and then sends the
+    /// request to one node after another until it succeeds.
     fn raise(&self, next: u16) -> Result<(), Failure> {
         let responses = self.query_all();
         let version = cluster_version(&responses)?;

@@ -165,11 +165,12 @@ impl FetchedBinary {
         Ok(first.map(|program| FetchedBinary { program, folder }))
     }
 
-    /// Saves the downloaded binary in the keys directory, unless it equals `new`.
+    /// Saves the downloaded binary in the keys directory. Returns `None` and saves nothing if the
+    /// download equals `new`, the binary that is being deployed.
     ///
-    /// This can happen if a node already runs `new`, but its binary on disk is damaged. The damaged
-    /// file makes the node appear to have another version. The download reads the executable of the
-    /// running process instead of that file, and so yields `new`.
+    /// The two are equal if a node already runs `new`, but its binary on disk is damaged. The
+    /// damaged file makes the node appear to have another version. The download reads the
+    /// executable of the running process instead of that file, and so yields `new`.
     pub(super) fn keep(
         &self,
         cluster: &Cluster,

@@ -31,12 +31,15 @@ const LOGIN_WAIT_MAX: Duration = Duration::from_secs(20);
 const LOGIN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Deployer<'_> {
+    /// Executes the sidecars' steps, and collects their errors in `self.faults`. Fails only if the
+    /// command is interrupted, or if `on_step` fails.
     #[expect(clippy::disallowed_methods, reason = "a sidecar cannot know who will reconnect")]
     pub(super) fn deploy_sidecars(
         &mut self,
         steps: &[Step],
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
+        // The name of the sidecar whose restart has failed, if any.
         let mut failed_restart = None;
         let mut pause = Duration::ZERO;
         // Each chunk holds consecutive steps of one sidecar that are all urgent or all not urgent.
@@ -81,6 +84,7 @@ impl Deployer<'_> {
                     }
                     Err(failure) => self.faults.push(failure),
                 }
+                // The step has failed. Decide which of this sidecar's remaining steps still run.
                 match action {
                     Start { runs: true, .. } => failed_restart = Some(name),
                     // Continue, so that the sidecar's certificates are revoked even if the removal
@@ -99,8 +103,8 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    /// Deletes the record of a removed sidecar, and its revoked certificate. As long as that is in
-    /// the keys directory, the planner refuses to deploy a new sidecar to this host.
+    /// Deletes the record of a removed sidecar, and its revoked certificate. While that certificate
+    /// is in the keys directory, the planner refuses to deploy a new sidecar to this host.
     fn forget(&mut self, sidecar: &Sidecar) {
         let here = self.issuer.keys().config_files(&sidecar.key_name());
         for path in [here.certificate, format!("{}.pub", here.key.display()).into()] {
@@ -127,6 +131,7 @@ impl Deployer<'_> {
         Ok(())
     }
 
+    /// Executes one action on a sidecar, after checking that the plan is still current for it.
     pub(super) fn change_sidecar(
         &mut self,
         planned: &Sidecar,
@@ -179,7 +184,8 @@ impl Deployer<'_> {
                     .map(drop)
             }
             RevokeOld => {
-                // A sidecar that does not log in must not keep its old permissions that way.
+                // Deliver the revocation even if the wait fails. Otherwise a sidecar could keep its
+                // old permissions by never logging in.
                 let logged_in = wait_for_login(cluster, sidecar, keys);
                 KeyManager::of(cluster).deliver(keys, on_step)?;
                 logged_in
@@ -200,8 +206,9 @@ fn is_urgent(step: &Step) -> bool {
     matches!(step.of_sidecar(), Some((_, Remove | Revoke | SetUsers(_))))
 }
 
-/// Returns `failure`, which ends a sidecar's `steps` early. If they would have revoked its old
-/// certificates, the result says that those are still valid.
+/// Returns the error to report when `failure` ends a sidecar's `steps` early. If the steps would
+/// have revoked the sidecar's old certificates, adds to the message that these certificates are
+/// still valid.
 fn skipping(steps: &[Step], failure: Failure) -> Failure {
     match steps.iter().filter_map(Step::of_sidecar).find(|(_, action)| **action == RevokeOld) {
         Some((sidecar, _)) => sidecar.not_narrowed(failure),

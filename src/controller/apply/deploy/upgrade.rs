@@ -71,8 +71,9 @@ impl ProgramChange {
     /// been gathered for the target binary, so that they show on which hosts the installed binary
     /// differs from the target.
     pub fn fetch_replaced(&mut self, cluster: &Cluster, facts: &Facts) -> Result<(), Failure> {
-        let nodes = Some(download_sources(cluster, facts)).filter(|nodes| !nodes.is_empty());
-        self.replaced = nodes.map(|nodes| FetchedBinary::from_hosts(cluster, nodes)).transpose()?;
+        let nodes = download_sources(cluster, facts);
+        self.replaced =
+            if nodes.is_empty() { None } else { Some(FetchedBinary::from_hosts(cluster, nodes)?) };
         Ok(())
     }
 

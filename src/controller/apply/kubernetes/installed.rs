@@ -13,8 +13,9 @@ const OPTIONS: [(&str, &str); 3] = [
     ("--storage", "/spec/volumeClaimTemplates/0/spec/resources/requests/storage"),
 ];
 
-/// Fails if an omitted option gives `rendered` another value than the installed StatefulSet has.
-/// `given` holds the image, the memory and the storage from the command line.
+/// Fails if the `rendered` manifests would reset a value of the installed StatefulSet to its
+/// default, because an option was omitted. `given` holds the image, the memory and the storage from
+/// the command line.
 ///
 /// The installed values are not simply kept, because they may come from a Kustomize overlay, and
 /// then do not belong in the base.

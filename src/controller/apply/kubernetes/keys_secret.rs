@@ -157,6 +157,7 @@ impl KeysSecret {
         match saved {
             // The Secret is unchanged. Keep any unsaved local changes, which this run will save.
             Some(saved) if (&saved.uid, &saved.version) == (&now.uid, &now.version) => {
+                // Restore only the CA keys that are missing locally.
                 let mut lacking = there.clone();
                 lacking.retain(|name, _| CA_KEYS.contains(&&**name) && !here.contains_key(name));
                 replace(&self.directory, &Files::new(), &lacking)?;

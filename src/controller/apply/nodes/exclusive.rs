@@ -106,6 +106,7 @@ impl ClusterLock {
         exclusive.holder.force = take_over;
         for (paths, taken) in exclusive.all_paths.iter().zip(exclusive.acquire()) {
             if !left_out.contains(&paths.node) {
+                // Fail only if another run holds the lock. Ignore a host that cannot be locked.
                 taken.unwrap_or(Ok(()))?;
             }
         }

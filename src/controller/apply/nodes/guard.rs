@@ -54,6 +54,8 @@ impl NodeManager<'_> {
         if self.cluster.force {
             return Ok(None);
         }
+        // Poll until the disruption is safe, or until temporary problems have had time to clear.
+        // The `match` below then decides from the last result.
         let begun = Instant::now();
         let mut found = None;
         poll_unless_stopped(SETTLE_TIMEOUT, CATCH_UP_TIMEOUT, POLL_INTERVAL, || {
@@ -162,11 +164,12 @@ fn votes_not_on_disk(node: &str) -> Failure {
 
 /// Fails if `node` runs, but its log is damaged or gone.
 fn must_have_log(cluster: &Cluster, node: &NodeSpec, found: &ClusterFaults) -> Result<(), Failure> {
-    // A node takes some seconds to notice that its log is gone, so ask its host too. A node that
-    // has no vote may have started without a log.
+    // A node takes some seconds to notice that its log is gone, so inspect its host too. Skip a
+    // node that has no vote, because it may have started without a log.
     let is_deleted = || {
         let lacks_log = |host: HostState| {
-            // Without the directory, the inventory may name another one than the node uses.
+            // If the whole directory is missing, the node may just use a different directory than
+            // the inventory lists.
             let runs_here = host.running.is_some() && host.directory;
             runs_here && host.other_user.is_none() && !host.log && !host.genesis
         };

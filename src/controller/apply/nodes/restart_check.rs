@@ -87,7 +87,8 @@ impl NodeManager<'_> {
         let path = NodePaths::of(node).path(names::SETTINGS);
         let settings = match Loaded::parse(found.files.last()?.as_ref()?, &Environment::default()) {
             Ok(loaded) => loaded.settings,
-            // The node accepts the file, so it only has settings that this controller lacks.
+            // The node accepts the file, so the error only means that this controller does not know
+            // some of the settings.
             Err(_) if output["ok"] == true => return None,
             Err(problems) => return Some(SettingsError::Mistakes { path, problems }.to_string()),
         };

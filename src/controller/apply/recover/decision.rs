@@ -67,8 +67,9 @@ impl<'a> Recovery<'a> {
             halt(self.cluster, &[from], Halt::Gently)?;
             return Ok(None);
         }
-        // Try the decision on the estimated logs first, so that a hopeless recovery fails before
-        // any survivor is stopped.
+        // Try the decision before any survivor is stopped, so that a hopeless recovery fails early.
+        // The logs of running nodes are estimated from their status, so all of them must have
+        // responded.
         let is_checked = seen.unresponsive.is_empty() && open.is_none();
         if is_checked {
             decide(&seen.state, &seen.held, &seen.extents, &from.name, self.lost)?;

@@ -235,6 +235,8 @@ impl<'a> Recovery<'a> {
         for node in stopped {
             held.insert(node.name.clone(), self.survey(node)?);
         }
+        // So far, `held` has only the stopped nodes. Take the membership from their logs, or from
+        // the status reports if all survivors are running.
         let known = if held.is_empty() { as_reported(state, &responses) } else { None };
         let known = known.unwrap_or_else(|| as_logged(state, &held));
         let of_log = |(name, log): (&String, &Remains)| (name.clone(), LogExtent::of_log(log));

@@ -166,6 +166,8 @@ pub fn recover(
 }
 
 impl<'a> Recovery<'a> {
+    /// Inspects the survivors again, and runs steps 2 to 5 of the module comment. The caller must
+    /// hold the host locks.
     fn execute(
         &mut self,
         from: &'a NodeSpec,
@@ -312,8 +314,10 @@ impl<'a> Recovery<'a> {
             manager.wait_caught_up(&NodeSpec { learner, ..(*node).clone() })?;
         }
         let responses = manager.client.query(&order, QUERY_TIMEOUT);
-        // An old cluster ignores the jump, and has raised its version since. If an earlier run
-        // chose the revision, a jump shows in the store having more revisions than slots.
+        // Check whether the revision has really jumped. A cluster at an old version ignores the
+        // jump, and may have raised its version since. If an earlier run chose the revision, its
+        // value is unknown here. A jump is then recognised by a revision above the last chosen
+        // slot.
         let jumped = responses.values().flatten().filter_map(|status| {
             let least = decided.map_or(Some(status.chosen_slot + 1), |decided| decided.revision)?;
             status.revision.filter(|revision| *revision >= least)

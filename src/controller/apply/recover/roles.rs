@@ -114,7 +114,7 @@ impl RoleGrants {
     ) -> RoleGrants {
         let mut grants = RoleGrants::default();
         let Some(base) = held.get(from) else { return grants };
-        // `from` must become an acceptor unless some voter has at least its chosen entries.
+        // `from` must become an acceptor if it has more chosen entries than every surviving voter.
         let is_as_far =
             |(name, log): (&String, &Remains)| votes(state, name, log) && log.chosen >= base.chosen;
         if !held.iter().any(is_as_far) {

@@ -86,14 +86,14 @@ pub(super) fn by_progress(
 /// Returns whether a survivor can still vote: it is an acceptor, is not fenced, and still has its
 /// original log.
 pub fn votes(state: &ClusterState, name: &str, remains: &Remains) -> bool {
-    // `due` becomes the voter generation (the ID of the log) that the membership expects.
-    let due = state.acceptors().find(|founder| founder.name == name);
-    let due = due.and_then(|founder| founder.voter().ok().flatten());
+    let acceptor = state.acceptors().find(|founder| founder.name == name);
+    // The voter generation (the ID of the log) that the membership expects.
+    let expected = acceptor.and_then(|founder| founder.voter().ok().flatten());
     let is_ours = remains.cluster_id.as_ref() == Some(&state.cluster_id);
     is_ours
         && !remains.fenced
-        && due.is_some()
-        && remains.generation == due.map(|generation| generation.0)
+        && expected.is_some()
+        && remains.generation == expected.map(|generation| generation.0)
 }
 
 /// Builds the recovery that continues from the log of `from`, removes the `lost` nodes, and gives
@@ -121,6 +121,8 @@ pub(crate) fn decide_with(
     let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
     let learned = |slot: u64| base.learned.contains(&slot);
     let is_chosen = |vote: &&Vote<Bytes>| learned(vote.slot.0) || is_known_chosen(vote);
+    // A vote is carried (copied to the source node) unless that node already has the chosen entry,
+    // or a vote with the same or a higher ballot.
     let is_carried = |vote: &&Vote<Bytes>| {
         own.get(&vote.slot).is_none_or(|ballot| *ballot < vote.ballot) && !learned(vote.slot.0)
     };

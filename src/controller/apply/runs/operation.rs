@@ -37,8 +37,8 @@ pub struct DeployOptions {
 
 /// A multi-step change to a cluster.
 ///
-/// A field `epoch` is the epoch of the newest trust bundle when the run starts. See
-/// [`Operation::continuation`].
+/// Several variants have a field `epoch`. It holds the epoch of the newest trust bundle when the
+/// run started. See [`Operation::continuation`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     Deploy(DeployOptions),

@@ -24,7 +24,8 @@ use std::path::{Path, PathBuf};
 /// A restart lists only what has not been restarted yet, so its list may be empty.
 pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Operation, Failure> {
     if run.verb == REPAIR {
-        // A repair must show its plan again, and `keys resume` would continue a paused rotation.
+        // A repair must be repeated, so that it shows its plan again. It must not be resumed with
+        // `keys resume`, which would continue a paused rotation.
         let message = format!("{} cannot be resumed", describe(run));
         let hint = how_to_go_on(&run.verb, &run.id, &cluster.file);
         return Err(Failure::new(Code::BadSettings, message, hint));

@@ -26,6 +26,7 @@ fn work_of(run: &Run) -> Option<Operation> {
         }
         operation => operation,
     };
+    // A run that failed within this number of steps counts as refused.
     let steps_before_refusal = match work {
         // An interrupted certificate renewal need not be resumed. The next renewal handles the
         // certificates that this one missed.
@@ -41,7 +42,8 @@ fn work_of(run: &Run) -> Option<Operation> {
         _ if run.verb.starts_with(KEYS) && run.steps == 0 && !run.is_done() => return None,
         _ => 0,
     };
-    (!run.has_failed() || run.steps > steps_before_refusal).then_some(work)
+    let was_refused = run.has_failed() && run.steps <= steps_before_refusal;
+    if was_refused { None } else { Some(work) }
 }
 
 /// Returns the runs that began, did not complete, and were not superseded. `runs` and the result

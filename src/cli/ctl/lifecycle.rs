@@ -1,6 +1,6 @@
 //! Commands for a deployed cluster: status, verify, stop, kill, restart, destroy.
 
-use super::audit::{resumable, try_journaled, with_progress};
+use super::audit::{journaled, resumable, try_journaled, with_progress};
 use super::deploy::{Invocation, confirm};
 use super::reply::Reply;
 use super::start::{start, started_reply};
@@ -188,7 +188,10 @@ pub(super) fn start_with_sidecars(
     format: Format,
 ) -> Result<Reply, Failure> {
     let sidecars = sidecar_control::take_named(cluster, &mut names)?;
-    let field = if restarts { "restarted" } else { "started" };
+    // Record sidecar operations in the journal under their own verbs. If the verb were `restart`,
+    // `paxos-ctl resume` would mistake the sidecar names for node names.
+    let (verb, field) =
+        if restarts { ("restart-sidecars", "restarted") } else { ("start-sidecars", "started") };
     let mut done: Vec<String> = Vec::new();
     if !names.is_empty() {
         let command = if restarts { restart } else { start };
@@ -198,9 +201,7 @@ pub(super) fn start_with_sidecars(
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
     let work =
         |on_step: StepCallback<'_>| sidecar_control::start(cluster, &sidecars, restarts, on_step);
-    let operation =
-        if restarts { Operation::RestartSidecars(args) } else { Operation::StartSidecars(args) };
-    done.extend(resumable(cluster, &operation, format, work)?);
+    done.extend(journaled(cluster, verb, &args, format, work)?);
     Ok(started_reply(field, &done))
 }
 

@@ -3,14 +3,12 @@
 
 use super::backup::restore;
 use super::deploy::{Invocation, deploy, raise, rollback, upgrade};
-use super::lifecycle::{restart, start_with_sidecars, stop_nodes, stop_with_sidecars};
+use super::lifecycle::restart;
 use super::recover;
 use super::reply::Reply;
 use super::scale::scale_to;
-use super::start::start;
 use crate::keys::KeysCommand;
 use crate::{exit, output};
-use paxos_ssh_controller::apply::deploy::sidecar_control::is_sidecar;
 use paxos_ssh_controller::apply::nodes::wait_until_serving;
 use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::apply::runs::resume::{
@@ -56,22 +54,13 @@ fn complete(
         Operation::Rollback { .. } => when_serving(rollback(cluster, given)?, cluster),
         Operation::Raise(version) => raise(cluster, given, version),
         Operation::Scale(voters) => scale_to(cluster, given, voters),
-        // Everything has been restarted already. Do not call `restart`, which treats an empty list
+        // Every node has been restarted already. Do not call `restart`, which treats an empty list
         // as "all nodes".
-        Operation::Restart(names) | Operation::RestartSidecars(names) if names.is_empty() => {
-            let text = "all of them were already restarted\n".to_owned();
+        Operation::Restart(nodes) if nodes.is_empty() => {
+            let text = "all nodes were already restarted\n".to_owned();
             Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true, "restarted": []}) })
         }
         Operation::Restart(nodes) => restart(cluster, &nodes, given.format),
-        Operation::Start(nodes) => when_serving(start(cluster, &nodes, given.format)?, cluster),
-        Operation::Stop(names) if names.iter().any(|name| is_sidecar(name)) => {
-            stop_with_sidecars(cluster, names, given.format)
-        }
-        Operation::Stop(nodes) => stop_nodes(cluster, &nodes, given),
-        Operation::StartSidecars(names) => start_with_sidecars(cluster, names, false, given.format),
-        Operation::RestartSidecars(names) => {
-            start_with_sidecars(cluster, names, true, given.format)
-        }
         Operation::Restore { file, revision } => {
             restore(cluster, &file, Invocation { revision, ..given }, false)
         }

@@ -1,11 +1,10 @@
 //! `paxos-ctl start`: starts stopped nodes with the binary and settings that are already installed.
 //! Unlike `deploy`, it does not apply changes that were made to the inventory.
 
-use super::audit::resumable;
+use super::audit::journaled;
 use super::reply::Reply;
 use crate::exit;
 use paxos_ssh_controller::apply::deploy::apply;
-use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::{Cluster, StepCallback};
 use paxos_ssh_controller::facts::gather::of_nodes;
 use paxos_ssh_controller::plan::planner::plan_nodes;
@@ -44,7 +43,7 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     if !started.is_empty() || !plan.blockers.is_empty() {
         let work =
             |on_step: StepCallback<'_>| apply(cluster, "start", &plan, &facts, None, on_step);
-        resumable(cluster, &Operation::Start(names.to_vec()), format, work)?;
+        journaled(cluster, "start", names, format, work)?;
     }
     Ok(started_reply("started", &started))
 }

@@ -176,29 +176,6 @@ fn a_killed_deployment_of_release_0_6_is_resumed() {
     ctl.assert_converged(THIS_VERSION);
 }
 
-#[test]
-fn a_killed_stop_or_start_of_release_0_6_is_resumed_only_by_name() {
-    const STOP: &str =
-        include_str!("../../library/release_0_6/keys/runs/20270105T135518.924395Z.jsonl");
-    const START: &str =
-        include_str!("../../library/release_0_6/keys/runs/20270105T135521.054291Z.jsonl");
-    let _permit = permit::ordinary();
-    let cluster = Cluster::start();
-    let ctl = Controller::new(&cluster);
-    let running = || NODES.map(|node| cluster.pid(node).is_some());
-    for (journal, starts) in [(STOP, false), (START, true)] {
-        // The copy replaces the newest journal, so it is the newest run whatever the date is.
-        let path = ctl.journals().pop().unwrap();
-        fs::write(&path, killed_in_step(journal, 1)).unwrap();
-        ctl.run(&["resume", "--yes"]).expect(NOT_FOUND);
-        assert_eq!(running(), [!starts; 3]);
-        let run_id = path.file_stem().unwrap().to_str().unwrap();
-        ctl.run(&["resume", run_id, "--yes"]).expect(0);
-        assert_eq!(running(), [starts; 3]);
-    }
-    ctl.assert_converged(THIS_VERSION);
-}
-
 /// Release 0.6.0 wrote the stored journal. It had restarted node1, and was killed at node3.
 #[test]
 fn a_killed_restart_of_release_0_6_is_resumed() {

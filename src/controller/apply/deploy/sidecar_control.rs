@@ -3,7 +3,6 @@
 
 use super::sidecars::RECONNECT_PAUSE;
 use crate::apply::nodes::exclusive::ClusterLock;
-use crate::apply::nodes::restart_step;
 use crate::desired::sidecars::key_name;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecar_ports::PortSettings;
@@ -90,10 +89,9 @@ pub fn start(
         if restarts && ports.is_some() {
             std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
         }
-        let name = sidecar.key_name();
-        on_step(&if restarts { restart_step(&name) } else { format!("start {name}") })?;
+        on_step(&format!("{verb} {}", sidecar.key_name()))?;
         sidecar.execute(cluster, keys.as_ref(), Task::Restart)?;
-        started.push(name);
+        started.push(sidecar.key_name());
     }
     Ok(started)
 }

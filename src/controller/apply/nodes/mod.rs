@@ -6,7 +6,6 @@ pub mod guard;
 pub(crate) mod restart_check;
 pub mod stop;
 
-use super::deploy::sidecar_control::is_sidecar;
 use super::nodes::exclusive::ClusterLock;
 use super::nodes::guard::{Disruption, sort_for_rolling};
 use super::nodes::stop::stop_node;
@@ -43,10 +42,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many log lines to include in the error when a node exits unexpectedly.
 const LOG_TAIL_LINES: usize = 10;
 
-/// Returns the description of the step that restarts the node or sidecar `name`. `paxos-ctl` prints
-/// this text, and `resume` looks for it in the journal.
-pub(crate) fn restart_step(name: &str) -> String {
-    if is_sidecar(name) { format!("restart {name}") } else { format!("{name}: restart") }
+/// Returns the description of the step that restarts `node`. `paxos-ctl` prints this text, and
+/// records it in its journal of operations.
+pub(crate) fn restart_step(node: &str) -> String {
+    format!("{node}: restart")
 }
 
 /// A cluster, together with a client for querying its nodes.

@@ -58,12 +58,6 @@ pub enum Operation {
     Scale(usize),
     /// Restarts these nodes, or all if the list is empty.
     Restart(Vec<String>),
-    /// Starts these nodes, or all if the list is empty.
-    Start(Vec<String>),
-    /// Stops these nodes or these sidecars, or all nodes if the list is empty.
-    Stop(Vec<String>),
-    StartSidecars(Vec<String>),
-    RestartSidecars(Vec<String>),
     Restore {
         file: PathBuf,
         revision: Option<u64>,
@@ -101,9 +95,9 @@ pub enum Operation {
     Renew(Vec<String>),
 }
 
-/// Returns whether `resume` may choose a run of the command `verb` by itself. It never chooses a
-/// start, a stop or a restart of sidecars, because the operator may no longer want it.
-pub(super) fn is_resumed_by_default(verb: &str) -> bool {
+/// Returns whether the command `verb` can be resumed. Commands that cannot be resumed write a
+/// journal too, but only for auditing.
+pub(super) fn is_resumable(verb: &str) -> bool {
     let others =
         ["deploy", "upgrade", "rollback", "raise", "scale", "restart", "restore", "recover"];
     verb.starts_with(KEYS) || others.contains(&verb)
@@ -120,10 +114,6 @@ impl Operation {
             Self::Raise(_) => "raise",
             Self::Scale(_) => "scale",
             Self::Restart(_) => "restart",
-            Self::Start(_) => "start",
-            Self::Stop(_) => "stop",
-            Self::StartSidecars(_) => "start-sidecars",
-            Self::RestartSidecars(_) => "restart-sidecars",
             Self::Restore { .. } => "restore",
             Self::Recover { .. } => "recover",
             Self::RotateCa { .. } | Self::RotateNode { .. } | Self::RenewAll(_) => "keys rotate",
@@ -147,10 +137,7 @@ impl Operation {
             }
             Self::Raise(version) => version.iter().map(u16::to_string).collect(),
             Self::Scale(voters) => vec![voters.to_string()],
-            Self::Restart(args) | Self::Start(args) | Self::Stop(args) | Self::Renew(args) => {
-                args.clone()
-            }
-            Self::StartSidecars(names) | Self::RestartSidecars(names) => names.clone(),
+            Self::Restart(args) | Self::Renew(args) => args.clone(),
             Self::Restore { file, revision } => {
                 [text(file)].into_iter().chain(flag(revision)).collect()
             }
@@ -191,10 +178,6 @@ impl Operation {
             "raise" => Self::Raise(arg(0).parse().ok()),
             "scale" => Self::Scale(arg(0).parse().map_err(|_| missing("voter count"))?),
             "restart" => Self::Restart(run.words.clone()),
-            "start" => Self::Start(run.words.clone()),
-            "stop" => Self::Stop(run.words.clone()),
-            "start-sidecars" => Self::StartSidecars(run.words.clone()),
-            "restart-sidecars" => Self::RestartSidecars(run.words.clone()),
             "restore" => {
                 Self::Restore { file: path(0).ok_or_else(|| missing("backup path"))?, revision }
             }
@@ -304,9 +287,7 @@ mod tests {
         let check = |operation: Operation, verb: &str, args: &[&str]| {
             assert_eq!((operation.verb(), operation.args()), (verb, owned(args)));
             assert_eq!(read(verb, args).unwrap(), operation);
-            let needs_name =
-                ["start", "stop", "start-sidecars", "restart-sidecars"].contains(&verb);
-            assert_eq!(is_resumed_by_default(verb), !needs_name, "{verb}");
+            assert!(is_resumable(verb), "{verb}");
         };
         let remove = owned(&["n4", "n5"]);
         let replace = owned(&["n2"]);
@@ -324,10 +305,6 @@ mod tests {
         check(Raise(Some(3)), "raise", &["3"]);
         check(Scale(5), "scale", &["5"]);
         check(Restart(owned(&["n1"])), "restart", &["n1"]);
-        check(Start(owned(&["n1"])), "start", &["n1"]);
-        check(Stop(owned(&["n1"])), "stop", &["n1"]);
-        check(StartSidecars(owned(&["sidecar@a"])), "start-sidecars", &["sidecar@a"]);
-        check(RestartSidecars(owned(&["sidecar@a"])), "restart-sidecars", &["sidecar@a"]);
         let revision = Some(9);
         check(Restore { file: "/b".into(), revision }, "restore", &["/b", "--revision=9"]);
         let recover = Recover { from: "n1".into(), lost: owned(&["n2", "n3"]), revision };
@@ -349,7 +326,7 @@ mod tests {
 
     #[test]
     fn a_run_without_its_arguments_or_of_another_verb_is_refused() {
-        for verb in ["scale", "restore", "recover", "keys rotate", "kill"] {
+        for verb in ["scale", "restore", "recover", "keys rotate", "stop"] {
             assert!(read(verb, &[]).is_err(), "{verb}");
         }
     }

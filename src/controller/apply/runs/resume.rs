@@ -4,7 +4,7 @@
 //! restart is the exception. The hosts do not record whether the run has restarted them, so the
 //! progress of a restart is read from the journal.
 
-use super::operation::{DeployOptions, KEYS, Operation, RENEW, REPEAT_HINT, is_resumed_by_default};
+use super::operation::{DeployOptions, KEYS, Operation, RENEW, REPEAT_HINT, is_resumable};
 use super::superseded::{Leftovers, unfinished_runs};
 use crate::apply::deploy::restore::is_begun;
 use crate::apply::deploy::upgrade::previous;
@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 /// Returns the operation that completes `run`. Fails if the run cannot be resumed.
 ///
-/// A restart lists only what has not been restarted yet, so its list may be empty.
+/// A restart lists only the nodes that have not been restarted yet, so its list may be empty.
 pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Operation, Failure> {
     if run.verb == REPAIR {
         // A repair must be repeated, so that it shows its plan again. It must not be resumed with
@@ -50,7 +50,6 @@ pub fn remaining(cluster: &Cluster, run: &Run) -> Result<Operation, Failure> {
             Operation::Rollback { program, binary }
         }
         Operation::Restart(_) => Operation::Restart(left_to_restart(cluster, run)?),
-        Operation::RestartSidecars(_) => Operation::RestartSidecars(left_to_restart(cluster, run)?),
         // Once the state file records the backup, an ordinary deployment completes a restore.
         Operation::Restore { .. } if is_begun(cluster)? => {
             Operation::Deploy(DeployOptions::resumed(&[]))
@@ -65,7 +64,7 @@ pub fn how_to_go_on(verb: &str, run: &str, inventory: &Path) -> String {
     if verb == REPAIR {
         let args = format!("{REPAIR} -i {}", shell_words::quote(&file));
         format!("repeat it: {}", Command::CtlWithInventory(&args))
-    } else if is_resumed_by_default(verb) {
+    } else if is_resumable(verb) {
         let args = format!("resume {run} -i {}", shell_words::quote(&file));
         format!("continue with: {}", Command::CtlWithInventory(&args))
     } else {
@@ -78,7 +77,7 @@ fn unreadable(what: &str, error: &std::io::Error) -> Failure {
     Failure::new(Code::Internal, format!("cannot read {what}: {error}"), hint)
 }
 
-/// Returns the newest run that `resume` may choose by itself. `runs` must be sorted newest first.
+/// Returns the newest run of a command that can be resumed. `runs` must be sorted newest first.
 ///
 /// Certificate renewals may run on a schedule, so a renewal can be newer than the interrupted
 /// deployment that the user wants to resume. The search therefore skips successful renewals. It
@@ -88,7 +87,7 @@ fn last_resumable(runs: impl IntoIterator<Item = Run>) -> Option<Run> {
     runs.into_iter().find(|run| {
         let is_renewal = run.verb == RENEW;
         is_renewed |= is_renewal && run.is_done();
-        is_resumed_by_default(&run.verb) && !(is_renewal && is_renewed)
+        is_resumable(&run.verb) && !(is_renewal && is_renewed)
     })
 }
 
@@ -227,14 +226,14 @@ pub fn run_to_resume(cluster: &Cluster, names: &[String]) -> Result<Run, Failure
     Ok(run)
 }
 
-/// Returns the nodes or sidecars that an interrupted restart did not finish.
+/// Returns the nodes that an interrupted restart did not finish.
 fn left_to_restart(cluster: &Cluster, run: &Run) -> Result<Vec<String>, Failure> {
     let lines = journal::lines(&cluster.keys_dir, &run.id);
     let lines =
         lines.map_err(|error| unreadable(&format!("the journal of run {}", run.id), &error))?;
     let done = journal::done_steps(&lines);
     let mut left = if run.words.is_empty() { cluster.node_names() } else { run.words.clone() };
-    left.retain(|name| !done.contains(&restart_step(name).as_str()));
+    left.retain(|node| !done.contains(&restart_step(node).as_str()));
     Ok(left)
 }
 

@@ -31,9 +31,6 @@ fn work_of(run: &Run) -> Option<Operation> {
         // An interrupted certificate renewal need not be resumed. The next renewal handles the
         // certificates that this one missed.
         Operation::Renew(_) => return None,
-        // These are resumed only if the operator names their run.
-        Operation::Start(_) | Operation::Stop(_) => return None,
-        Operation::StartSidecars(_) | Operation::RestartSidecars(_) => return None,
         // These commands still check preconditions in their first step, so a failure in that step
         // also counts as a refusal.
         Operation::Restart(_) | Operation::Raise(_) | Operation::Revoke { .. } => 1,

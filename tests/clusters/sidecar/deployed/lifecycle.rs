@@ -34,28 +34,6 @@ fn a_sidecar_is_stopped_and_started_only_by_its_full_name() {
 }
 
 #[test]
-fn a_resumed_restart_skips_a_sidecar_that_it_has_restarted() {
-    let _permit = permit::ordinary();
-    let cluster = deploy_cluster(&[APP]);
-    cluster.ctl(&["restart", "sidecar@app"]).expect(0);
-    let pid = sidecar_status(&cluster)["pid"].clone();
-    let audit = cluster.ctl(&["audit", "-o", "json"]).expect(0).json();
-    let run = audit["runs"][0]["id"].as_str().unwrap();
-    let path = cluster.path(&format!("keys/runs/{run}.jsonl"));
-    let journal = fs::read_to_string(&path).unwrap();
-    // Simulate a kill by keeping the journal's first lines: "begin", "step" and "done".
-    let resume_after = |lines: usize| {
-        fs::write(&path, journal.split_inclusive('\n').take(lines).collect::<String>()).unwrap();
-        cluster.ctl(&["resume", run, "--yes"]).expect(0);
-    };
-    resume_after(3);
-    assert!(is_running(&pid));
-    resume_after(2);
-    assert!(!is_running(&pid));
-    paxos_via(&cluster, "app", "put /app/k v").expect(0);
-}
-
-#[test]
 fn a_sidecar_follows_the_inventory() {
     let _permit = permit::ordinary();
     let cluster = deploy_cluster(&[APP]);

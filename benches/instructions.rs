@@ -59,17 +59,20 @@ const LOG_SEGMENT: &str = "64MiB";
 /// How many log lines of each process to show on failure. More would bury the failure itself.
 const LOG_LINES: usize = 30;
 
+/// The type whose methods run the ticks, as the symbols spell it.
+const RUNNER: &str = "<paxos_ssh_server::node::runtime::event_loop::Runner<\
+    paxos_ssh_server::disk::log::DiskLog, \
+    paxos_ssh_server::node::runtime::departures::Departures, \
+    paxos_ssh_server::node::runtime::clock::SystemWorld>>";
+
 /// Functions to exclude, because their work depends on time and not on requests: ticks and log
 /// scrubbing. The names are complete, because callgrind missed one of two patterns that began with
 /// the same wildcard.
-const TICKS: [&str; 3] = [
-    "node::runtime::event_loop::Runner<L,P,W>::tick",
-    "node::runtime::event_loop::Runner<L,P,W>::publish",
-    "disk::log::reader::Reader::scrub",
+const TICKS: [(&str, &str); 3] = [
+    (RUNNER, "tick"),
+    (RUNNER, "publish"),
+    ("<paxos_ssh_server::disk::log::reader::Reader>", "scrub"),
 ];
-
-/// The crate that holds `TICKS`.
-const SERVER_CRATE: &str = "paxos_ssh_server";
 
 /// The work of one process during a measurement.
 struct Work {
@@ -145,11 +148,18 @@ fn under_callgrind(cluster: &Cluster, name: &str, profile: &Path) -> Command {
     // The deployed program has no symbols.
     let program = std::env::var_os("PAXOS_TEST_CTL");
     let program = program.map_or_else(|| env!("CARGO_BIN_EXE_paxos").into(), PathBuf::from);
+    let excluded = TICKS.map(|(owner, method)| format!("{owner}::{method}"));
+    // Callgrind ignores a name that matches nothing, and would then count the ticks as requests.
+    let symbols = Command::new("nm").arg("--demangle").arg(&program).output().expect("nm runs");
+    let symbols = String::from_utf8_lossy(&symbols.stdout);
+    for function in &excluded {
+        assert!(symbols.contains(function), "the program has no {function}; update TICKS");
+    }
     let link = cluster.path(name);
     let _made_by_the_first_call = std::os::unix::fs::symlink(program, &link);
     let mut command = Command::new("valgrind");
     command.args(["--quiet", "--tool=callgrind"]);
-    command.args(TICKS.map(|function| format!("--toggle-collect={SERVER_CRATE}::{function}")));
+    command.args(excluded.map(|function| format!("--toggle-collect={function}")));
     command.args(["--collect-atstart=yes", "--fair-sched=yes"]);
     command.arg(format!("--callgrind-out-file={}", profile.display())).arg(link);
     command
@@ -183,7 +193,16 @@ fn count_commands(cluster: &Cluster) {
 /// Counts the allocator calls in a profile. Callgrind prints each function's name once, and then
 /// refers to it by number.
 fn allocations(profile: &str) -> u64 {
-    const ALLOCATORS: [&str; 3] = ["mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"];
+    const ALLOCATORS: &[&str] = &[
+        "mi_wmalloc_small",
+        "mi_malloc",
+        "mi_malloc_aligned",
+        "mi_wzalloc_small",
+        "mi_zalloc",
+        "mi_zalloc_aligned",
+        "mi_realloc",
+        "mi_realloc_aligned",
+    ];
     let (mut numbers, mut is_called, mut count) = (Vec::new(), false, 0);
     for line in profile.lines() {
         if let Some(function) = line.strip_prefix("cfn=").or(line.strip_prefix("fn=")) {

@@ -23,6 +23,9 @@ CODE_SUFFIXES = {".rs", ".c", ".h", ".py", ".sh", ".toml"}
 # These crates are published without a licence file. They declare Apache-2.0, whose text names no
 # copyright holder, so the standard text plus their sources' copyright lines is a complete notice.
 APACHE_WITHOUT_FILE = {"russh", "russh-cryptovec", "russh-util"}
+# These crates refer to the licence file of their repository, which another crate of that repository
+# and version contains.
+LICENCE_FILE_IN = {"mimalloc": "libmimalloc-sys"}
 INTRODUCTION = """\
 Third-party notices for paxos and paxos-ctl
 
@@ -97,7 +100,7 @@ def crates() -> Iterator[Component]:
         package = packages[name, version]
         if package["source"] is None:  # One of this project's own crates.
             continue
-        folder = Path(package["manifest_path"]).parent
+        folder = Path(packages[LICENCE_FILE_IN.get(name, name), version]["manifest_path"]).parent
         texts = licence_files(folder)
         if package["license_file"]:
             texts[package["license_file"]] = read(folder / package["license_file"])

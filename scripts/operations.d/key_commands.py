@@ -132,7 +132,10 @@ class Revoke(KeyOperation):
         # A person who has no certificate yet has no serial number or key to revoke.
         if self.name in CERTIFIED_PEOPLE and not certificates:
             by = "name"
-        self.has_root_key = self.world.has_root_key(self.keys)
+        # During a rotation of the root key, only the key that signs can revoke.
+        signers = {ca.fingerprint for bundle in self.world.bundles() for ca in bundle.cas
+                   if ca.role == "root" and ca.stage == "current"}
+        self.has_root_key = self.world.has_root_key(self.keys) and signers <= self.keys.own_keys()
         self.doubtful_key: str | None = None
         if by == "serial":
             certificate = self.keys.people.get(self.name, certificates[0])

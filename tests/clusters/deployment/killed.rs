@@ -7,11 +7,12 @@
 
 use super::controller::{Controller, undeployed_cluster};
 use super::next_release::{self, NEXT_VERSION, THIS_VERSION};
+use crate::coordination::sh;
 use crate::exit::{BAD_SETTINGS, NOT_FOUND};
 use crate::permit;
 use std::fs;
 use std::path::Path;
-use support::{CLUSTER, Cluster, NODES};
+use support::{CLUSTER, Cluster, NODES, poll_until};
 
 /// The default distance between tested steps.
 const STEP_DISTANCE: usize = 6;
@@ -152,6 +153,30 @@ fn a_killed_upgrade_is_resumed_and_rolled_back() {
     }
     assert!(kills > 0, "the upgrade finished before the first kill point");
     println!("an upgrade was killed at {kills} of its steps");
+}
+
+/// The restore is killed while it waits for a leader, and is resumed before there is one.
+#[test]
+fn a_restore_that_is_resumed_before_an_election_writes_its_revocations_to_the_log() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    let ctl = Controller::new(&cluster);
+    cluster.keys(&["issue", "departed-user", "--role", "write"]).expect(0);
+    cluster.keys(&["revoke", "departed-user"]).expect(0);
+    let backup = cluster.path("backup");
+    let backup = backup.to_str().unwrap();
+    ctl.run(&["backup", backup]).expect(0);
+    sh(&cluster, "mkdir -m 700 cas && cp -p keys/root keys/*-authority cas").expect(0);
+    ctl.run(&["destroy", "--confirm", CLUSTER]).expect(0);
+    sh(&cluster, "rm -rf keys && mv cas keys").expect(0);
+    let slow_election = "  vars:\n    paxos_settings: {election_timeout: {min: 3s}}\n";
+    cluster.edit_inventory(|text| text.replace("  vars:\n", slow_election));
+
+    let restore = ctl.spawn(&["restore", backup, "--yes"]);
+    poll_until("the restore waits", || ctl.last_journal().contains("and a leader").then_some(()));
+    drop(restore);
+    ctl.run(&["resume", "--yes"]).expect(0);
+    sh(&cluster, "paxos snapshot save > second && grep -q 'name departed-user' second").expect(0);
 }
 
 /// Returns the journal that a run would have left if it had been killed in this step (counted from

@@ -224,7 +224,12 @@ impl<'a> Deployer<'a> {
         let is_new = is_restored || self.facts.state.is_none();
         let has_revocations = !self.issuer.keys().trust_bundle().revocations.is_empty();
         let merges = steps.iter().any(|it| matches!(it.action, Action::Merge(_)));
-        if merges || (is_new && has_revocations) {
+        let has_inherited = is_new && has_revocations;
+        if has_inherited && let Ok(manager) = self.manager() {
+            // A resumed run has no step that waits for the nodes which are already starting.
+            manager.wait_for_quorum();
+        }
+        if merges || has_inherited {
             self.publish_bundle(on_step)?;
         }
         record_directories(self.cluster);

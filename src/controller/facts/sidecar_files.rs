@@ -108,18 +108,27 @@ impl Sidecar {
     /// Returns the certificate on the sidecar's host if it can replace the local one. For that, it
     /// must be valid, be issued for this sidecar, and be at least as new. `installed` holds the
     /// host's files.
+    ///
+    /// A CA rotation keeps the dates of the certificates in its own copy of the keys directory, so
+    /// it may install an older one. That certificate replaces a local one whose CA is gone, if it
+    /// adds no permission.
     pub(crate) fn installed_successor(
         &self,
         keys: &ClusterKeys,
         installed: &Files,
     ) -> Option<Certificate> {
         let local = self.certificate(keys).ok().flatten();
-        certificate_in(installed).filter(|it| {
-            is_accepted(keys, it)
-                && PersonGrant::of(it, &self.paths.cluster)
-                    .is_some_and(|it| it.name == self.key_name())
-                && local.is_none_or(|local| it.valid_after() >= local.valid_after())
-        })
+        let on_host = certificate_in(installed).filter(|it| is_accepted(keys, it))?;
+        let theirs = PersonGrant::of(&on_host, &self.paths.cluster)?;
+        let replaces = |local: Certificate| {
+            let is_ca_gone =
+                !keys.is_trusted(CaRole::Operator, &local) && !is_revoked(keys, &local);
+            let adds_nothing = PersonGrant::of(&local, &self.paths.cluster)
+                .is_some_and(|ours| ours.rights.covers(&theirs.rights));
+            on_host.valid_after() >= local.valid_after() || (is_ca_gone && adds_nothing)
+        };
+        let is_successor = theirs.name == self.key_name() && local.is_none_or(replaces);
+        is_successor.then_some(on_host)
     }
 
     /// Returns whether the sidecar's newest certificate is revoked, and its host has no valid

@@ -65,6 +65,24 @@ fn a_sidecar_gets_back_the_certificate_that_another_copy_replaced() {
 }
 
 #[test]
+fn a_sidecar_is_repaired_although_another_copy_gave_it_an_older_certificate() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    let group = "paxos_sidecars: {hosts: {node1: {paxos_sidecar_rights: write}}}\n";
+    cluster.edit_inventory(|text| text + group);
+    cluster.deploy().expect(0);
+    // Certificates are dated in seconds.
+    sh(&cluster, "cp -a keys other && sleep 2").expect(0);
+    cluster.keys(&["rotate", "--operators"]).expect(0);
+    sh(&cluster, "mv keys backup && mv other keys").expect(0);
+    cluster.keys(&["rotate", "--ca", "operator", "--yes"]).expect(0);
+    sh(&cluster, "rm -r keys && mv backup keys").expect(0);
+    cluster.keys(&["repair", "--yes"]).expect(0);
+    let socket = cluster.directory("sidecar@node1").join("paxos.sock");
+    sh(&cluster, &format!("paxos --socket {socket:?} put k v --timeout 30s")).expect(0);
+}
+
+#[test]
 fn a_node_that_follows_a_retired_root_key_is_repaired_and_its_revocations_are_kept() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();

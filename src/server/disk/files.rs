@@ -205,13 +205,13 @@ impl Handle for File {
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         let reserve = || rustix::fs::fallocate(self, FallocateFlags::empty(), 0, bytes);
-        let cannot = |errno| matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS));
+        let is_unsupported = |errno| matches!(errno, Some(Errno::OPNOTSUPP | Errno::NOSYS));
         large_files::free_space_for(bytes);
         match retry_after_freeing(|| Ok(rustix::io::retry_on_intr(reserve)?)) {
             // Some file systems cannot preallocate. That is harmless: the log then fills each new
             // file by writing to it, so a full disk is still detected before the file is needed for
             // records.
-            Err(error) if cannot(Errno::from_io_error(&error)) => Ok(()),
+            Err(error) if is_unsupported(Errno::from_io_error(&error)) => Ok(()),
             other => other,
         }
     }
@@ -234,7 +234,7 @@ impl Handle for File {
 
     fn drop_cache(&self) {
         #[cfg(target_os = "linux")]
-        let _only_advice = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::DontNeed);
+        let _ = rustix::fs::fadvise(self, 0, None, rustix::fs::Advice::DontNeed);
     }
 }
 
@@ -255,7 +255,7 @@ pub(super) fn is_missing(error: &io::Error) -> bool {
 
 /// Returns whether an error means that bytes are missing, or that the device has failed. Any other
 /// error means that the process lacks something, such as a file descriptor, memory or a permission.
-/// That says nothing about the file, and a later attempt may succeed.
+/// Such an error does not indicate damage, and a later attempt may succeed.
 pub(crate) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{
         ExecutableFileBusy, Interrupted, OutOfMemory, PermissionDenied, ReadOnlyFilesystem,

@@ -9,8 +9,8 @@
 //! succeed. [`LogScrub`] therefore also checks every few seconds that the directory still lists all
 //! segments.
 //!
-//! An error that is no damage, such as a lack of file descriptors, suspends the pass until the next
-//! of these checks.
+//! An error that does not indicate damage, such as a lack of file descriptors, is an [`Obstacle`].
+//! It suspends the pass until the next check of the directory.
 
 use super::files::{Storage, is_damage, is_missing};
 use super::log::queue::SharedLog;
@@ -151,7 +151,7 @@ impl LogScrub {
                 // Do not report the segment as damaged if the whole directory is missing. The
                 // directory may only have been moved, with the segment intact. No repair is
                 // possible without the directory anyway.
-                let _reported_at_the_next_check = self.check_names();
+                let _ = self.check_names(); // The next periodic check reports any obstacle.
                 if let Some(obstacle) = error.as_obstacle() {
                     self.pass = Some(pass);
                     return Err(obstacle);
@@ -193,9 +193,8 @@ impl LogScrub {
                 let named = self.storage.open(&path).ok().and_then(|file| file.identity());
                 named.is_some_and(|named| named != written)
             };
-            if path.file_name().is_some_and(|name| !names.contains(name))
-                || (number == last_segment && open_file.is_some_and(is_replaced))
-            {
+            let is_deleted = path.file_name().is_some_and(|name| !names.contains(name));
+            if is_deleted || (number == last_segment && open_file.is_some_and(is_replaced)) {
                 let why = "the file was deleted or replaced".to_owned();
                 self.shared.report_damage(
                     number,

@@ -137,16 +137,15 @@ impl ViewOrigin {
     pub(crate) fn trim(&self) -> Option<RevokedViews> {
         let mut registry = lock(&self.views.0);
         registry.held.retain(|(_, holder)| holder.strong_count() > 0);
-        // Walk from the newest view to the oldest, and add up the retained memory in `kept`. `next`
-        // is the `replaced` counter of the next newer view. `largest` is the store's largest size
-        // so far.
-        let mut next = self.age.replaced;
-        let mut kept = 0;
-        let mut largest = self.age.memory;
+        // Walk from the newest view to the oldest, and add up the memory that they retain.
+        let mut replaced_at_newer_view = self.age.replaced;
+        let mut retained = 0;
+        let mut largest_store = self.age.memory;
         let too_old = registry.held.iter().rposition(|(age, _)| {
-            kept += next.saturating_sub(age.replaced).min(age.memory);
-            (next, largest) = (age.replaced, largest.max(age.memory));
-            kept > largest + SPARE_BYTES
+            retained += replaced_at_newer_view.saturating_sub(age.replaced).min(age.memory);
+            replaced_at_newer_view = age.replaced;
+            largest_store = largest_store.max(age.memory);
+            retained > largest_store + SPARE_BYTES
         })?;
         registry.revoke_oldest(too_old + 1)
     }

@@ -90,13 +90,13 @@ impl Entries {
         bytes_max: usize,
     ) -> Result<Vec<Arc<Entry<Bytes>>>, LogError> {
         let slots_max = (bytes_max / ENTRY_BYTES).clamp(READ_SLOTS_MAX / 8, READ_SLOTS_MAX);
-        let found = self.shared.look_up(first, last, slots_max);
+        let sources = self.shared.look_up(first, last, slots_max);
         let mut entries = Vec::new();
         let mut bytes = 0;
         let mut chunk = Chunk::default();
         let mut slot = first;
-        for item in found {
-            let entry = match item {
+        for source in sources {
+            let entry = match source {
                 EntrySource::Waiting(entry) => entry,
                 EntrySource::OnDisk(location) => {
                     match self.read_entry(slot, location, &mut chunk) {
@@ -109,7 +109,8 @@ impl Entries {
                                 // Whoever asked for the entry repeats the request.
                                 throttled!(warn, %error, "cannot read an entry of the log now");
                             } else {
-                                self.shared.report_damage(location.in_file().0, Some(slot), &error);
+                                let (segment, _offset) = location.in_file();
+                                self.shared.report_damage(segment, Some(slot), &error);
                             }
                             // Return the error only if no entry has been read yet.
                             if entries.is_empty() {

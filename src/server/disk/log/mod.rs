@@ -287,8 +287,8 @@ pub(super) fn prepare_directory(directory: &Path) -> Result<(), LogError> {
     }
     let permissions = std::fs::metadata(directory).map_err(failed("inspect"))?.permissions();
     let mode = permissions.mode() & 0o777;
-    let is_of_pod = permissions.mode() & 0o7777 == SHARED_IN_POD_MODE && is_in_pod();
-    if mode & EXPOSED_MODE != 0 && !is_of_pod {
+    let is_pod_volume = permissions.mode() & 0o7777 == SHARED_IN_POD_MODE && is_in_pod();
+    if mode & EXPOSED_MODE != 0 && !is_pod_volume {
         return Err(LogError::Exposed { path: directory.to_owned(), mode });
     }
     Ok(())
@@ -328,7 +328,7 @@ pub fn exists(directory: &Path) -> bool {
 /// briefly, until the kernel finishes its last write.
 pub fn is_in_use(directory: &Path) -> bool {
     let lock = File::open(directory.join(LOCK_NAME)).and_then(FileLock::try_new);
-    lock.is_ok_and(|free| free.is_none())
+    lock.is_ok_and(|acquired| acquired.is_none())
 }
 
 fn lock(directory: &Path) -> Result<FileLock, LogError> {

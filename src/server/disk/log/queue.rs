@@ -66,9 +66,9 @@ struct QueueState {
     is_damage_new: bool,
     /// Whether the log's directory was missing at the last check.
     is_directory_missing: bool,
-    /// What keeps the writer from adding a segment.
+    /// The retryable I/O error, if any, that keeps the writer from adding a segment.
     writer_obstacle: Option<Obstacle>,
-    /// What keeps the scrubber from checking the files.
+    /// The retryable I/O error, if any, that keeps the scrubber from checking the files.
     scrub_obstacle: Option<Obstacle>,
 }
 
@@ -225,12 +225,11 @@ impl SharedLog {
         }
         // Only the newest damaged segment is tracked, because deleting it also deletes all older
         // ones.
-        let is_new = state.damage.is_none_or(|(known, _)| known < segment);
-        let fresh = (segment, NEW_DAMAGE);
-        let (known, damage) = state.damage.get_or_insert(fresh);
+        let is_new = state.damage.is_none_or(|(tracked, _)| tracked < segment);
+        let (tracked, damage) = state.damage.get_or_insert((segment, NEW_DAMAGE));
         damage.unreadable = damage.unreadable.max(slot.unwrap_or_default());
         if is_new {
-            (*known, damage.last) = (segment, None);
+            (*tracked, damage.last) = (segment, None);
         }
         state.is_damage_new = damage.last.is_none();
         drop(state);
@@ -265,7 +264,7 @@ impl SharedLog {
     pub(super) fn obstacle(&self) -> Option<Obstacle> {
         let state = self.state();
         if state.is_directory_missing {
-            // `damage` reports that.
+            // A missing directory is reported as damage instead.
             return None;
         }
         state.writer_obstacle.as_ref().or(state.scrub_obstacle.as_ref()).cloned()

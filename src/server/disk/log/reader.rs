@@ -134,20 +134,20 @@ impl Reader {
 
     fn read(&mut self, chunk_bytes: usize) -> Option<ReadBack> {
         // A new request has a budget of `pieces` full chunks.
-        let whole = |read: LogRead| (read, read.pieces as usize * CHUNK_BYTES);
-        let (read, allowed) = self.left.take().or_else(|| self.requests.take().map(whole))?;
+        let with_budget = |read: LogRead| (read, read.pieces as usize * CHUNK_BYTES);
+        let (read, budget) = self.left.take().or_else(|| self.requests.take().map(with_budget))?;
         let LogRead { to, first, chosen, .. } = read;
         // Throttling can change the chunk size in the middle of a response, so the remaining budget
         // may be less than a whole chunk.
-        let chunk_bytes = chunk_bytes.min(allowed);
+        let chunk_bytes = chunk_bytes.min(budget);
         let entries = self.entries.read(first, chosen, chunk_bytes).ok()?;
         let next = Slot(first.0 + entries.len() as u64);
         // Charge the chunk's actual size to the budget, but no less than `chunk_bytes` and no more
         // than `CHUNK_BYTES`. A chunk can exceed both sizes if it holds one large value.
-        let allowed = allowed.saturating_sub(chunk_bytes.max(bytes_of(&entries).min(CHUNK_BYTES)));
-        let more = allowed > 0 && next <= chosen;
+        let budget = budget.saturating_sub(chunk_bytes.max(bytes_of(&entries).min(CHUNK_BYTES)));
+        let more = budget > 0 && next <= chosen;
         if more {
-            self.left = Some((LogRead { first: next, ..read }, allowed));
+            self.left = Some((LogRead { first: next, ..read }, budget));
         }
         Some(ReadBack { to, first, entries, chosen, more })
     }
@@ -172,13 +172,13 @@ impl Reader {
             while self.is_wanted() && !self.requests.state().stopping {
                 beat.busy(Work::Reading);
                 let begun = clock.elapsed();
-                let is_slow = pace.should_throttle(self.entries.written_bytes(), begun)
+                let is_throttled = pace.should_throttle(self.entries.written_bytes(), begun)
                     && self.may_throttle();
-                let read = self.read(if is_slow { SMALL_CHUNK_BYTES } else { CHUNK_BYTES });
+                let read = self.read(if is_throttled { SMALL_CHUNK_BYTES } else { CHUNK_BYTES });
                 let Some(read) = read else { continue };
                 let chunks = bytes_of(&read.entries) as f64 / SMALL_CHUNK_BYTES as f64;
                 on_event(LogEvent::ReadBack(read));
-                if is_slow {
+                if is_throttled {
                     let next = begun + SMALL_CHUNK_INTERVAL.mul_f64(chunks);
                     self.requests.sleep(next.saturating_sub(clock.elapsed()));
                 }

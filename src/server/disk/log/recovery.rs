@@ -77,26 +77,28 @@ pub(crate) fn read(
     let Some(oldest) = numbers.first() else { return Ok((Replayed::new(), None)) };
     // The replayed state and the last segment's reader. It is `None` while replay is looking for a
     // segment at which to start.
-    let mut read: Option<(Replayed, SegmentReader)> = None;
+    let mut progress: Option<(Replayed, SegmentReader)> = None;
     // The error to report if a skipped segment turns out to be needed.
     let mut damage = missing(directory, oldest.saturating_sub(1));
-    let mut next = *oldest;
+    let mut expected = *oldest;
     for &number in &numbers {
-        let mut before = read.take();
-        if number != next {
-            (before, damage) = (None, missing(directory, next));
+        let mut before = progress.take();
+        if number != expected {
+            // A segment is missing, so start over at the next checkpoint.
+            (before, damage) = (None, missing(directory, expected));
         }
-        next = number.saturating_add(1);
+        expected = number.saturating_add(1);
         let reader = SegmentReader::open(directory, number, owner, storage);
         let is_last = numbers.last() == Some(&number);
         let before = before.map(|(replayed, _)| replayed);
         match reader.and_then(|reader| replay_segment(directory, before, reader, is_last, visit)) {
-            Ok(state) => read = state,
+            Ok(state) => progress = state,
             Err(error) if is_damage(&error) => damage = error,
             Err(error) => return Err(error),
         }
     }
-    let Some((mut replayed, last)) = read else { return Err(damage) };
+
+    let Some((mut replayed, last)) = progress else { return Err(damage) };
     replayed.retention.mark_durable();
     // Check that all skipped segments were really obsolete.
     let Some(first) = replayed.retention.complete_from() else { return Err(damage) };

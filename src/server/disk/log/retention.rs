@@ -85,7 +85,7 @@ impl Retention {
 
     /// Adds obsolete files that an earlier process did not delete.
     pub(super) fn add_leftovers(&mut self, leftovers: Vec<SegmentFile>) {
-        leftovers.into_iter().rev().for_each(|held| self.files.push_front(held));
+        leftovers.into_iter().rev().for_each(|file| self.files.push_front(file));
     }
 
     /// Applies the next record.
@@ -117,23 +117,23 @@ impl Retention {
     /// Returns the slot that a snapshot must cover before `segment` can be deleted, or `None` if no
     /// later segment has a checkpoint.
     pub(super) fn last_needed_for(&self, segment: u64) -> Option<Slot> {
-        self.files.iter().filter(|held| held.number > segment).find_map(|held| held.highest_before)
+        self.files.iter().filter(|file| file.number > segment).find_map(|file| file.highest_before)
     }
 
     /// Returns the number of the oldest segment that is still needed.
     pub(super) fn first_needed(&self) -> u64 {
-        let first = self.files.iter().rfind(|held| self.can_be_first(held)).or(self.files.front());
-        first.map_or(0, |held| held.number)
+        let first = self.files.iter().rfind(|file| self.can_be_first(file)).or(self.files.front());
+        first.map_or(0, |file| file.number)
     }
 
-    /// Returns whether `held` has a checkpoint and all earlier segments are obsolete.
-    fn can_be_first(&self, held: &SegmentFile) -> bool {
+    /// Returns whether `file` has a checkpoint and all earlier segments are obsolete.
+    fn can_be_first(&self, file: &SegmentFile) -> bool {
         let needed_from = if planted!(SegmentDeletedEarly) {
             Slot(self.truncation_point.0.saturating_mul(2))
         } else {
             self.truncation_point
         };
-        held.highest_before.is_some_and(|highest| highest < needed_from)
+        file.highest_before.is_some_and(|highest| highest < needed_from)
     }
 
     /// Checks that nothing is missing at the start of the log. Returns the number of the oldest
@@ -146,13 +146,13 @@ impl Retention {
 
     /// Removes the obsolete segments from the list and returns them.
     fn take_obsolete(&mut self) -> VecDeque<SegmentFile> {
-        let first_needed = self.files.iter().rposition(|held| self.can_be_first(held)).unwrap_or(0);
+        let first_needed = self.files.iter().rposition(|file| self.can_be_first(file)).unwrap_or(0);
         self.files.drain(..first_needed).collect()
     }
 
     /// Returns the number of files and their total size.
     pub(crate) fn size(&self) -> (usize, u64) {
-        (self.files.len(), self.files.iter().map(|held| held.bytes).sum())
+        (self.files.len(), self.files.iter().map(|file| file.bytes).sum())
     }
 
     /// Returns a task that deletes the obsolete segments, if there are any.

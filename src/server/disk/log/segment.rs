@@ -65,8 +65,8 @@ const SEGMENT_SUFFIX: &str = ".log";
 /// The longest cluster name that a header holds.
 pub(super) const NAME_BYTES_MAX: usize = 255;
 
-/// The maximum block size, which keeps one sync within tens of milliseconds. It is several times
-/// the size of the largest record (two values of 1 MiB).
+/// The maximum block size, which keeps one sync within tens of milliseconds. The largest record
+/// must fit in a block.
 pub(crate) const BLOCK_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The alignment of blocks. It ensures that a block header never spans two disk sectors.
@@ -503,11 +503,10 @@ fn shows_pattern(seed: u64, offset: u64, block: &[u8]) -> bool {
     let Some((_, found)) = block.split_last_chunk::<TRAILER_BYTES>() else {
         return whole_word;
     };
-    let written = trailer(seed, offset, block.len());
-    // `written` is the complete trailer, and `arrived` counts its leading bytes that reached the
-    // disk.
-    let arrived = (0..TRAILER_BYTES).take_while(|&byte| found[byte] == written[byte]).count();
-    let rest_is_pattern = (arrived..TRAILER_BYTES).all(|byte| found[byte] == !written[byte]);
+    let complete = trailer(seed, offset, block.len());
+    // Count the leading bytes of the trailer that reached the disk.
+    let arrived = (0..TRAILER_BYTES).take_while(|&byte| found[byte] == complete[byte]).count();
+    let rest_is_pattern = (arrived..TRAILER_BYTES).all(|byte| found[byte] == !complete[byte]);
     whole_word || (arrived < TRAILER_BYTES && rest_is_pattern)
 }
 

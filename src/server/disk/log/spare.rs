@@ -86,7 +86,7 @@ impl Spare {
         if made.is_err() {
             // Remove the incomplete file. It may have filled the disk, and other writers need the
             // space.
-            let _none_is_left = storage.remove(&path);
+            let _ = storage.remove(&path);
         }
         made
     }
@@ -136,6 +136,7 @@ impl Spare {
         let highest_before = checkpoint.as_ref().map(|(_, highest)| *highest);
         let owner = owner.clone();
         let header = SegmentHeader { number, first, seed, bytes, owner, highest_before, is_sparse };
+
         let mut start = header.encode();
         start.extend(checkpoint.into_iter().flat_map(|(block, _)| block));
         let offset = start.len() as u64;
@@ -145,9 +146,10 @@ impl Spare {
         }
         write_start(&*file, &start, &spare_path, storage).map_err(|error| {
             // Remove the file, so that a file whose sync has failed is never used again.
-            let _none_is_left = storage.remove(&spare_path);
+            let _ = storage.remove(&spare_path);
             RenameError::NotRenamed(error)
         })?;
+
         let path = segment_path(directory, number);
         if planted!(NameNotSynced) {
             storage.rename(&spare_path, &path).map_err(RenameError::of_rename)?;

@@ -107,14 +107,14 @@ fn prepare(shared: &Arc<SharedLog>, writer: &Writer) -> Option<Preparation> {
     let make = writer.preparation()?;
     let shared = Arc::clone(shared);
     let directory = writer.directory().to_owned();
-    let (cancel, needed) = sync_channel::<()>(0);
+    let (cancel, dropped) = sync_channel::<()>(0);
     let work = move || {
         loop {
             match make().inspect_err(|_| shared.check_inodes(&directory)) {
                 Ok(spare) => return Some(spare),
                 Err(error) if !is_out_of_space(&error) => return None,
                 // The disk is full. Wait and retry, unless `cancel` is dropped during the wait.
-                Err(_) if needed.recv_timeout(SPARE_RETRY) == Err(RecvTimeoutError::Timeout) => {}
+                Err(_) if dropped.recv_timeout(SPARE_RETRY) == Err(RecvTimeoutError::Timeout) => {}
                 Err(_) => return None,
             }
         }

@@ -178,8 +178,9 @@ impl Writer {
     fn publish_extent(&mut self) {
         let first_segment = self.retention.first_needed();
         let last_segment = self.segment.header.number;
-        let known = self.extent.filter(|it| it.last_segment == last_segment);
-        let open_file = known.map_or_else(|| self.segment.file.identity(), |it| it.open_file);
+        // Looking up the file's identity costs a system call, so do it only once per segment.
+        let previous = self.extent.filter(|it| it.last_segment == last_segment);
+        let open_file = previous.map_or_else(|| self.segment.file.identity(), |it| it.open_file);
         let extent = Extent { first_segment, last_segment, end: self.segment.offset, open_file };
         self.shared.set_extent(*self.extent.insert(extent));
     }
@@ -363,8 +364,9 @@ impl Writer {
             self.retention.apply(record);
             self.batch.pop_front();
         }
-        let is_new = self.segment.header.first == self.position;
-        let is_stuck = self.written.is_empty() && is_new;
+
+        let is_segment_empty = self.segment.header.first == self.position;
+        let is_stuck = self.written.is_empty() && is_segment_empty;
         assert!(!is_stuck, "a record is larger than a segment or a block");
         if !self.written.is_empty() {
             let bytes = self.block.finished_bytes() as u64;

@@ -3,7 +3,7 @@
 //! ```text
 //! file      "PAXOSNAP" | layout version u32 | zero u32 | block | block | …
 //! block     length u32 | crc32c u32 | kind u8 | body        length and CRC cover kind and body
-//!   head    metadata; see `wire::log::snapshot_head`
+//!   head    metadata; see `formats::log::snapshot_head`
 //!   rows    row | row | …           from one space; the block's kind is the space's number
 //!   history length u32 | row | …    see `store::history`; cluster version 4 and later
 //!   time    seconds since 1970 u64  only in a backup; cluster version 4 and later

@@ -129,7 +129,8 @@ impl SnapshotQueue {
 
     pub(super) fn keep_from(&self, slot: Slot) {
         let mut state = self.state();
-        (state.needed, state.has_risen) = (slot, true);
+        state.needed = slot;
+        state.has_risen = true;
         self.wake.notify_one();
     }
 

@@ -310,12 +310,14 @@ impl SnapshotReader {
         if block_end > end {
             return Ok(false);
         }
+
         let mut block = std::mem::take(&mut self.block);
         block.resize(length, 0);
         self.fill(&mut block, content_at)?;
         if crc32c::crc32c(&block) != read_u32(&start, 4) {
             return Err(self.damaged(self.offset, "the checksum of a block does not match"));
         }
+
         let body_at = content_at + 1;
         match (kind, &self.head) {
             (HEAD, None) => self.take_head(body_at, &block[1..])?,
@@ -326,7 +328,8 @@ impl SnapshotReader {
             (HISTORY, Some(_)) => self.take_history(body_at, &block[1..])?,
             (_, Some(_)) => self.check_rows(body_at, kind, &block[1..])?,
         }
-        (self.block, self.offset) = (block, block_end);
+        self.block = block;
+        self.offset = block_end;
         Ok(true)
     }
 
@@ -352,8 +355,8 @@ impl SnapshotReader {
 
     fn check_rows(&mut self, at: u64, kind: u8, rows: &[u8]) -> Result<(), SnapshotError> {
         let index = SPACES.iter().position(|space| *space as u8 == kind);
-        let Some(index) = index.filter(|at| *at >= self.space_index && self.history.is_none())
-        else {
+        let is_in_order = |index: &usize| *index >= self.space_index && self.history.is_none();
+        let Some(index) = index.filter(is_in_order) else {
             return Err(self.damaged(at, "unexpected block type"));
         };
         let is_same_space = index == self.space_index;
@@ -375,9 +378,11 @@ impl SnapshotReader {
                 return Err(self.damaged(row_at, "the rows are not sorted by key"));
             }
             self.totals.add(space, row);
-            (last, left) = (Some(key), rest);
+            last = Some(key);
+            left = rest;
         }
-        (self.space_index, self.last_key) = (index, last.map(<[u8]>::to_vec));
+        self.space_index = index;
+        self.last_key = last.map(<[u8]>::to_vec);
         Ok(())
     }
 

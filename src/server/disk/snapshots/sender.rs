@@ -30,8 +30,8 @@ const PEER_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// write a new snapshot.
 const CHECK_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// The delay before a verification is repeated that met an obstacle, such as a lack of file
-/// descriptors.
+/// The delay before a verification is retried after an *obstacle*: an I/O error that does not
+/// indicate damage, such as a lack of file descriptors.
 const POSTPONED_FOR: Duration = Duration::from_secs(10);
 
 /// Reads chunks of snapshots for peers.
@@ -88,14 +88,16 @@ impl SnapshotSender {
     pub(crate) fn add(&mut self, slot: Slot, bytes: u64) {
         self.held.retain(|held| held.slot != slot);
         let position = self.held.partition_point(|held| held.slot < slot);
-        let readers = BTreeSet::new();
-        let state = FileState::Valid;
-        let file = None;
-        let last_read = None;
-        let is_scrubbed = false;
-        let is_gone = false;
-        let held =
-            ServedSnapshot { slot, bytes, file, last_read, readers, state, is_scrubbed, is_gone };
+        let held = ServedSnapshot {
+            slot,
+            bytes,
+            file: None,
+            last_read: None,
+            readers: BTreeSet::new(),
+            state: FileState::Valid,
+            is_scrubbed: false,
+            is_gone: false,
+        };
         self.held.insert(position, held);
         self.pace = ScrubPace::default();
     }
@@ -112,7 +114,8 @@ impl SnapshotSender {
         {
             self.pace.finish_pass(newest.bytes, now);
             if !newest.is_verifying() {
-                (newest.state, newest.is_scrubbed) = (FileState::Checking(None, 0), true);
+                newest.state = FileState::Checking(None, 0);
+                newest.is_scrubbed = true;
             }
         }
     }

@@ -70,7 +70,7 @@ pub struct SnapshotWorker {
     unwritten_notes: Option<StoreNotes>,
     /// Whether the sender has yet to read the sizes of the files again.
     are_sizes_outdated: bool,
-    /// A [`RebuildStep::LoadOwn`] that met an obstacle, and the time of that attempt.
+    /// A [`RebuildStep::LoadOwn`] that failed with a retryable error, and the time of the failure.
     postponed_load: Option<(RebuildStep, Duration)>,
 }
 
@@ -143,7 +143,8 @@ impl Writing {
             self.left = part.len();
         }
         let part = self.encoder.part();
-        let bytes = &part[part.len() - self.left..][..self.left.min(self.pace.write_bytes())];
+        let unwritten = &part[part.len() - self.left..];
+        let bytes = &unwritten[..self.left.min(self.pace.write_bytes())];
         write(folder, self.name, &**file, bytes, self.bytes)?;
         self.left -= bytes.len();
         self.bytes += bytes.len() as u64;
@@ -238,23 +239,17 @@ impl SnapshotWorker {
     ) -> Result<SnapshotWorker, SnapshotError> {
         folder.remove_unfinished(WRITTEN);
         folder.remove_unfinished(RECEIVED);
-        let held = SnapshotSender::new(folder.clone())?;
-        let writing = None;
-        let failed = None;
-        let receiving = None;
-        let received = None;
-        let task = 0;
-        let part_bytes = PIECE_BYTES;
+        let sender = SnapshotSender::new(folder.clone())?;
         Ok(SnapshotWorker {
             requests,
             folder,
-            sender: held,
-            task,
-            writing,
-            failed,
-            receiving,
-            received,
-            part_bytes,
+            sender,
+            task: 0,
+            writing: None,
+            failed: None,
+            receiving: None,
+            received: None,
+            part_bytes: PIECE_BYTES,
             is_rebuilding: false,
             unwritten_notes: None,
             are_sizes_outdated: false,
@@ -302,6 +297,7 @@ impl SnapshotWorker {
         if let Some((step, _)) = self.postponed_load.take_if(|(_, at)| now >= *at + RETRY_AFTER) {
             return self.rebuild(step, now);
         }
+
         if let Some(slot) = self.requests.next_rejected() {
             self.received = None;
             self.sender.remove_between(slot.previous(), slot);
@@ -312,6 +308,7 @@ impl SnapshotWorker {
         self.remove_old(now);
         self.sender.scrub(now);
         self.give_up_transfer(now);
+
         // The three tasks, by index: 0 writes a snapshot, 1 reads or verifies one, and 2 receives
         // one.
         let mut has_work = self.requests.waiting();
@@ -341,8 +338,10 @@ impl SnapshotWorker {
         self.folder.keeps_store = step != RebuildStep::Cancel;
         match step {
             RebuildStep::Begin { was_damaged } => {
-                (self.writing, self.failed) = (None, None);
-                (self.receiving, self.received) = (None, None);
+                self.writing = None;
+                self.failed = None;
+                self.receiving = None;
+                self.received = None;
                 drop(self.requests.next_snapshot());
                 while self.requests.next_chunk().is_some() {}
                 self.folder.remove_unfinished(RECEIVED);
@@ -381,8 +380,8 @@ impl SnapshotWorker {
         None
     }
 
-    /// Loads the newest valid snapshot that has rows and includes the slot `from`. Fails only if it
-    /// meets an obstacle.
+    /// Loads the newest valid snapshot that has rows and includes the slot `from`. Fails only with
+    /// an I/O error that is worth retrying, such as a lack of file descriptors.
     fn load_own(&self, from: Slot) -> Result<Option<Loaded>, SnapshotError> {
         for slot in self.sender.slots().rev().take_while(|slot| *slot >= from) {
             match self.folder.load(slot) {
@@ -493,8 +492,8 @@ impl SnapshotWorker {
         receiving.since = now;
         // Small writes are the default. If more chunks are already queued, the disk is not keeping
         // up, so switch to large writes.
-        let [_, _, more_wait] = self.requests.waiting();
-        let pace = if more_wait { Pace::Hurried } else { Pace::Steady };
+        let [_, _, has_more_chunks] = self.requests.waiting();
+        let pace = if has_more_chunks { Pace::Hurried } else { Pace::Steady };
         if offset != receiving.next || !receiving.add(&self.folder, &bytes, pace)? {
             let next = receiving.next;
             self.receiving = Some(receiving);

@@ -72,7 +72,7 @@ impl CallBacks {
     /// Creates a ticket for one dial. Returns `None` if `peer` has too many outstanding tickets.
     pub(super) fn open_ticket(&self, peer: NodeId) -> Option<OpenTicket<'_>> {
         let mut tickets = self.tickets();
-        if tickets.values().filter(|(of, _)| *of == peer).count() >= PER_PEER_MAX {
+        if tickets.values().filter(|(callee, _)| *callee == peer).count() >= PER_PEER_MAX {
             return None;
         }
         let ticket = Ticket(rand::random());
@@ -119,8 +119,8 @@ impl OfferRecorder {
     /// a clone of the peer's machine connects with the same node ID. The offer has to be restored
     /// here, because the real peer resends an offer only when its contents change.
     pub(super) fn restore(&self, offer: &Offer) {
-        let is_held = |queue: Replies| queue.same_channel(&self.replies);
-        if offer.calls_back && !self.call_backs.ticket_queue(self.peer).is_some_and(is_held) {
+        let is_ours = |queue: Replies| queue.same_channel(&self.replies);
+        if offer.calls_back && !self.call_backs.ticket_queue(self.peer).is_some_and(is_ours) {
             self.record(offer.clone());
         }
     }

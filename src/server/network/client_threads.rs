@@ -76,7 +76,8 @@ impl ClientThreads {
     /// the client, and would not grant any permissions.
     pub(super) async fn runtime_for(&self, stream: &TcpStream) -> &Handle {
         let mut line = [0; PEER_VERSION_LINE.len()];
-        let _silent_or_gone = tokio::time::timeout(VERSION_LINE_WAIT, stream.peek(&mut line)).await;
+        // After a timeout or an error, `line` does not match, so the connection counts as a client.
+        let _ = tokio::time::timeout(VERSION_LINE_WAIT, stream.peek(&mut line)).await;
         if line == PEER_VERSION_LINE.as_bytes() {
             return &self.node;
         }
@@ -115,13 +116,13 @@ async fn flush_wakes() {
             .for_each(Waker::wake);
     }
     // When this task is dropped, perform the remaining wake-ups and stop deferring.
-    struct Last;
-    impl Drop for Last {
+    struct FlushOnDrop;
+    impl Drop for FlushOnDrop {
         fn drop(&mut self) {
             replace(None);
         }
     }
-    let _last = Last;
+    let _guard = FlushOnDrop;
     poll_fn(|context| {
         replace(Some(DeferredWakes { wakers: Vec::new(), flusher: context.waker().clone() }));
         Poll::Pending
@@ -158,7 +159,11 @@ impl Mailbox {
             reader.take()
         };
         // Defer the wake-up of the mailbox's thread if possible, and otherwise wake it now.
-        reader.filter(|reader| !defer_wake(reader)).into_iter().for_each(Waker::wake);
+        if let Some(reader) = reader
+            && !defer_wake(&reader)
+        {
+            reader.wake();
+        }
     }
 
     async fn serve(&self) {

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 /// `accept` must have failed for this long before the status reports it.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);
 
-/// A series of failures ends after this time without one. It is longer than any pause of the loop
-/// that accepts connections.
+/// A series of failures ends after this long without a failure. It is longer than any pause of the
+/// loop that accepts connections.
 const SERIES_GAP: Duration = Duration::from_secs(5);
 
 /// A series of `accept` failures, with the latest error.
@@ -56,9 +56,9 @@ impl LoginFaults {
         self.newest_start.fetch_max(start, Ordering::Relaxed);
     }
 
-    /// Returns the latest start of an accepted certificate. If the clock is before it, the clock
-    /// was set back, and the node now refuses that certificate. The refusals themselves cannot be
-    /// counted, because russh does not report them.
+    /// Returns the latest "valid after" time of any accepted certificate. If the clock now shows an
+    /// earlier time, it was set back, and the node refuses that certificate. The refusals
+    /// themselves cannot be counted, because russh does not report them.
     pub fn newest_start(&self) -> u64 {
         self.newest_start.load(Ordering::Relaxed)
     }

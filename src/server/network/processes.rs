@@ -101,7 +101,8 @@ impl Peer {
                 unlinked_since: None,
             },
         };
-        (process.latest, process.last_seen) = (presence, now);
+        process.latest = presence;
+        process.last_seen = now;
         process.alive_at = process.alive_at.max(Duration::from_micros(presence.echo).min(now));
         process.unlinked_since = presence.dial_fault.map(|_| process.unlinked_since.unwrap_or(now));
         // Prefer the address at which this node dialled the process. The source address of an

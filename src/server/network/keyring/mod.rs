@@ -179,18 +179,20 @@ impl Keyring {
         let root = load_root(directory)?;
         let kept = data_dir.join(KEPT);
         let delivered = load_bundle(&directory.join(identity::BUNDLE), &[&root]);
-        let before = load_saved(&kept, &root);
-        let ((bundle, signed), problem) = newest(delivered, before, &root, directory)?;
+        let saved = load_saved(&kept, &root);
+        let ((bundle, signed), problem) = newest(delivered, saved, &root, directory)?;
         let trust = Trust::load_with_bundle(bundle, directory)?;
         let active = SignedBundle { epoch: trust.epoch(), text: signed.clone() };
         if let Some(problem) = &problem {
             error!(epoch = trust.epoch(), problem, "starting with the saved trust bundle");
         }
         save_bundle(&kept, &signed);
+
         // `early` is set if the new certificates are not yet valid, and the previous ones are used.
         let (keys, early) = last_valid::choose(directory, keys, None, SystemTime::now());
         let early = early.inspect(|error| error!(%error, "starting with the saved certificates"));
         let problem = problem.or(early.map(|error| error.to_string()));
+
         let expiry = Labelled::new("certificate", ["host", "peer"]);
         show_expiry(&expiry, &keys);
         Ok(Keyring {
@@ -263,6 +265,7 @@ impl Keyring {
         let directory = &self.directory;
         let keys = NodeKeys::load(directory)?;
         let active = self.trust.load();
+
         let root = load_root(directory)?;
         let path = directory.join(identity::ROOT);
         if active.trust_bundle().revokes_key(&fingerprint(&root)).is_some() {
@@ -273,11 +276,13 @@ impl Keyring {
         if known.iter().all(|known| known.key_data() != root.key_data()) {
             return Err(ReloadError::OtherRoot { path });
         }
+
         let path = directory.join(identity::BUNDLE);
         let (bundle, signed) = load_bundle(&path, &[&root])?;
         may_replace(active.trust_bundle(), &bundle, path)?;
         let trust = Trust::load_with_bundle(bundle, directory)?.in_place_of(&active);
         save_bundle(&self.kept, &signed);
+
         let before = self.keys.load_full();
         let (keys, early) = last_valid::choose(directory, keys, Some(&before), SystemTime::now());
         // Install the keys before the bundle. Activating the bundle may close connections to peers.

@@ -75,8 +75,8 @@ impl Succession {
         // A signed bundle that may not follow `newest` is kept if it has a new revocation.
         let follows = verify(newest, &self.pinned, epoch, signed).and_then(|published| {
             let Err(error) = may_follow(newest, &published.bundle) else { return Ok(published) };
-            let is_own = published.bundle.cluster_id == newest.cluster_id;
-            if is_own && newest.lacks_revocation_of(&published.bundle).is_some() {
+            let is_same_cluster = published.bundle.cluster_id == newest.cluster_id;
+            if is_same_cluster && newest.lacks_revocation_of(&published.bundle).is_some() {
                 self.seen.unmerged.store(Some(Arc::new(published)));
             }
             Err(error)

@@ -56,11 +56,11 @@ pub(super) async fn race<T, A, B>(
     tokio::select! {
         outcome = &mut first => match outcome {
             Ok(won) => Ok(won),
-            Err(one) => second.await.map_err(|other| (one, other)),
+            Err(first_error) => second.await.map_err(|second_error| (first_error, second_error)),
         },
         outcome = delayed => match outcome {
             Ok(won) => Ok(won),
-            Err(other) => first.await.map_err(|one| (one, other)),
+            Err(second_error) => first.await.map_err(|first_error| (first_error, second_error)),
         },
     }
 }
@@ -85,7 +85,7 @@ pub(super) async fn request(call_backs: &CallBacks, peer: NodeId) -> io::Result<
         if let Some(queue) = call_backs.ticket_queue(peer)
             && used.as_ref().is_none_or(|used| !used.same_channel(&queue))
         {
-            let _full_or_closed = queue.try_send(open.ticket.line().into());
+            let _ = queue.try_send(open.ticket.line().into());
             used = Some(queue);
         }
         tokio::select! {

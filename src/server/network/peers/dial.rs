@@ -170,9 +170,10 @@ impl LinkContext {
         settings: &Settings,
     ) -> Result<Connection, LinkFailure> {
         let call_backs = &*self.call_backs;
-        let has_failed = CancellationToken::new();
-        let direct =
-            async { dial(endpoint, identity, settings).await.inspect_err(|_| has_failed.cancel()) };
+        let direct_failed = CancellationToken::new();
+        let direct = async {
+            dial(endpoint, identity, settings).await.inspect_err(|_| direct_failed.cancel())
+        };
         let login = async {
             let stream = request(call_backs, peer).await.map_err(|error| error.to_string())?;
             let login = Box::pin(log_in_on(stream, endpoint, identity, settings));
@@ -181,10 +182,11 @@ impl LinkContext {
         // Give up on the call-back once the direct dial has failed and there is no offer from the
         // peer. While the direct dial is still running, keep waiting for an offer.
         let unoffered = async {
-            has_failed.cancelled().await;
+            direct_failed.cancelled().await;
             until_offer(call_backs, peer, false).await;
         };
         let limit = settings.dial_timeout;
+        // This fails with `None` if the peer offers no call-back, and otherwise with the reason.
         let called_back = async {
             tokio::select! {
                 biased;
@@ -195,6 +197,7 @@ impl LinkContext {
                 }
             }
         };
+
         // Start with the call-back if the peer was last reached that way and still offers it.
         let outcome =
             if self.routes.was_called_back(peer) && call_backs.ticket_queue(peer).is_some() {

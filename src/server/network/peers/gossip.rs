@@ -194,7 +194,7 @@ impl GossipLinks {
             self.queues.insert(to.id, queue);
         }
         if let Some(queue) = self.queues.get(&to.id) {
-            let _full = queue.try_send(body);
+            let _ = queue.try_send(body);
         }
     }
 }

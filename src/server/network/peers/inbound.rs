@@ -73,19 +73,16 @@ impl Link {
         lane: Option<Lane>,
         write: Option<ChannelWriteHalf<Msg>>,
     ) -> Link {
-        let decoder = FrameDecoder::new();
-        let gossip = None;
-        let offers = None;
         Link {
             from,
             source,
             is_ignored: false,
             lane,
-            decoder,
+            decoder: FrameDecoder::new(),
             greeted: false,
             write,
-            gossip,
-            offers,
+            gossip: None,
+            offers: None,
             last_offer: None,
         }
     }
@@ -145,14 +142,14 @@ impl Link {
         }
         // Reject an oversized gossip frame as soon as its length is known. The decoder would
         // otherwise buffer the whole frame first.
-        let is_too_long = if self.lane.is_none() { size_error(&self.decoder) } else { None };
-        is_too_long.map_or(Ok(()), Err)
+        let error = if self.lane.is_none() { size_error(&self.decoder) } else { None };
+        error.map_or(Ok(()), Err)
     }
 
     /// Records the sender's presence, and responds with the presence of this process.
     fn on_presence(&mut self, presence: Presence, context: &ServerContext) {
         // The peer sends its presence only on the consensus link, the one link that has `offers`.
-        let Some((processes, (intake, _))) = context.processes.get().zip(self.offers.as_ref())
+        let Some((processes, (recorder, _))) = context.processes.get().zip(self.offers.as_ref())
         else {
             return;
         };
@@ -163,10 +160,10 @@ impl Link {
         if !presence.is_fenced
             && let Some(offer) = self.last_offer.as_ref()
         {
-            intake.restore(offer);
+            recorder.restore(offer);
         }
         let response = encode_presence(&processes.presence(self.from, presence.clock));
-        let _full_or_closed = intake.replies.try_send(response);
+        let _ = recorder.replies.try_send(response);
     }
 
     fn greet(&mut self, theirs: &Hello, context: &ServerContext) -> Result<(), String> {

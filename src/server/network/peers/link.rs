@@ -124,8 +124,9 @@ enum Dial {
     Probe,
 }
 
-/// What a link was opened with. Changing one of these closes the link on purpose, as in a key
-/// rotation. So if the next link has a different setup, the previous link was not at fault.
+/// The certificates and settings with which a link was opened. A change to any of them, such as a
+/// key rotation, can close the link on purpose. A break therefore counts as a fault of the link
+/// only if the next link has the same setup.
 #[derive(PartialEq)]
 struct Setup {
     own_certificate: Certificate,
@@ -183,7 +184,9 @@ impl LinkTask {
             };
             // Close the replacement link, if one was opened. The next snapshot transfer may be
             // hours away, so the link would only sit idle.
-            self.replacement.take().inspect(|link| link.connection.cut());
+            if let Some(link) = self.replacement.take() {
+                link.connection.cut();
+            }
             info!(peer = %self.name(), lane = ?self.lane, error, "link down");
         }
     }
@@ -275,6 +278,7 @@ impl LinkTask {
         self.context.counters.links_up.increment();
         info!(peer = %self.name(), ?lane, call_back, "link up");
         self.context.events.link_up(peer, lane);
+
         let incarnation = link.incarnation();
         let OpenLink { connection, channel, changes, presence, .. } = link;
         let exchange = Exchange::new(&self.context.processes, peer, connection.address);
@@ -283,15 +287,17 @@ impl LinkTask {
         if is_consensus {
             self.context.processes.link_up(peer, incarnation);
         }
+
         let configured = self.address.borrow().clone();
         // A link that was not dialled at the peer's configured address may lead to a clone.
-        let is_elsewhere = self.last.as_ref().is_none_or(|(own, used)| own != used);
+        let is_elsewhere = self.last.as_ref().is_none_or(|(configured, used)| configured != used);
         let replacement = find_replacement(&self.context, &configured, lane, incarnation);
-        let call_at = connection.address.filter(|_| is_consensus);
+        let call_back_to = if is_consensus { connection.address } else { None };
         let beat = &self.beat;
         let limit = settings.send_timeout;
         let writer = Writer::new(lane, &connection, &channel, &self.outbox);
-        let listening = self.caller.listen(&channel, &exchange, call_at, settings.dial_timeout);
+        let listening =
+            self.caller.listen(&channel, &exchange, call_back_to, settings.dial_timeout);
         let offering = keep_offering(&self.context, &self.outbox, !call_back);
         let why = tokio::select! {
             why = writer.run(limit, beat) => why,
@@ -308,6 +314,7 @@ impl LinkTask {
             why = when_woken(until_untrusted(&self.context, &connection, changes)) => why,
             _changed = when_woken(self.address.changed()) => "the peer's address changed".into(),
         };
+
         // The connection may be stuck, so abort it without a clean shutdown.
         connection.cut();
         self.outbox.set_up(false);
@@ -413,18 +420,20 @@ impl LinkTask {
     /// Dials each known address of the peer. If all fail, returns the error for its configured
     /// address.
     async fn open_known(&mut self) -> Result<OpenLink, LinkFailure> {
-        // `own` is the peer's configured address. Its fallback addresses (`hints`) are tried last.
         let mut tried = self.likely_addresses();
-        let own = self.address.borrow().address.clone();
-        tried.extend((!tried.contains(&own)).then(|| own.clone()));
+        let configured = self.address.borrow().address.clone();
+        if !tried.contains(&configured) {
+            tried.push(configured.clone());
+        }
         let mut failure = LinkFailure::other(String::new());
         for address in &tried {
             match self.open_at(address).await {
                 Ok(link) => return Ok(link),
-                Err(failed) if *address == own => failure = failed,
+                Err(failed) if *address == configured => failure = failed,
                 Err(_elsewhere) => {}
             }
         }
+        // The fallback addresses are tried last.
         for address in self.context.routes.hints(self.peer).await {
             if !tried.contains(&address) {
                 if let Ok(link) = self.open_at(&address).await {
@@ -453,18 +462,18 @@ impl LinkTask {
     /// used. If the peer's configured address has changed since then, the list starts with the new
     /// address.
     fn likely_addresses(&mut self) -> Vec<String> {
-        let own = self.address.borrow_and_update().address.clone();
+        let configured = self.address.borrow_and_update().address.clone();
         match self.last.clone() {
-            Some((before, used)) if before == own || used == own => vec![used],
-            Some((_, used)) => vec![own, used],
-            None => vec![own],
+            Some((before, used)) if before == configured || used == configured => vec![used],
+            Some((_, used)) => vec![configured, used],
+            None => vec![configured],
         }
     }
 
     async fn open_at(&mut self, address: &str) -> Result<OpenLink, LinkFailure> {
         self.beat.busy(Work::Dialling);
         let mut peer = self.address.borrow().clone();
-        let own = std::mem::replace(&mut peer.address, address.to_owned());
+        let configured = std::mem::replace(&mut peer.address, address.to_owned());
         let settings = self.context.settings.load_full();
         let link =
             self.context.open(&peer, DialMode::Both, self.lane.subsystem(), &settings).await?;
@@ -472,10 +481,13 @@ impl LinkTask {
             self.last = None;
             return Ok(link);
         }
-        if own != address && self.lane == Lane::Consensus {
-            warn!(peer = %peer.name, own, address, "found the peer at another address");
+        if configured != address && self.lane == Lane::Consensus {
+            warn!(
+                peer = %peer.name, own = configured, address,
+                "found the peer at another address"
+            );
         }
-        self.last = Some((own, peer.address));
+        self.last = Some((configured, peer.address));
         Ok(link)
     }
 }
@@ -487,7 +499,8 @@ impl LinkTask {
 /// which withdraws the offer.
 async fn keep_offering(context: &LinkContext, outbox: &Outbox, calls_back: bool) -> String {
     let mut dials_out = context.call_backs.dials_out.subscribe();
-    let _context_lives = dials_out.wait_for(|is_on| *is_on).await.is_ok();
+    // The wait cannot fail, because `context` owns the sender.
+    let _ = dials_out.wait_for(|is_on| *is_on).await.is_ok();
     let mut offers = context.call_backs.offers.subscribe();
     let mut linked = context.routes.linked.subscribe();
     let mut sent = None;

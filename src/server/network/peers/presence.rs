@@ -45,7 +45,8 @@ impl<'a> Exchange<'a> {
     /// until it is cancelled.
     pub(super) async fn keep_sending(&self, outbox: &Outbox) -> String {
         let mut is_fenced = self.processes.is_fenced.subscribe();
-        let _sender_lives = is_fenced.wait_for(Option::is_some).await.is_ok();
+        // The wait cannot fail, because `self.processes` owns the sender.
+        let _ = is_fenced.wait_for(Option::is_some).await.is_ok();
         loop {
             let echo = self.peer_clock.load(Ordering::Relaxed);
             outbox.push(encode_presence(&self.processes.presence(self.peer, echo)));

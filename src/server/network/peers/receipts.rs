@@ -35,8 +35,8 @@ impl Receipts {
     pub(super) fn received(&mut self, now: Instant) {
         let Some(requested) = self.outstanding.pop_front() else { return };
         let took = now - requested;
-        (self.count, self.quickest) =
-            (self.count + 1, Some(took.min(self.quickest.unwrap_or(took))));
+        self.count += 1;
+        self.quickest = Some(took.min(self.quickest.unwrap_or(took)));
     }
 
     /// Resets everything except `count`. Called when the connection has closed or was replaced.

@@ -98,7 +98,7 @@ fn numbered<'a>(lines: impl Iterator<Item = &'a str>) -> impl Iterator<Item = (N
 
 impl Routes {
     pub(super) fn set_hints(&self, peers: Vec<PeerAddress>, file: PathBuf) {
-        let _set_already = self.hints.set((peers, file));
+        let _ = self.hints.set((peers, file));
     }
 
     pub(super) fn keep_addresses_in(&self, data_dir: &Path) {
@@ -121,10 +121,10 @@ impl Routes {
         locked(&self.called_back).contains(&peer)
     }
 
-    /// Records whether a call-back (`has_won`) or a direct dial made the last connection to `peer`.
-    pub(super) fn set_called_back(&self, peer: NodeId, has_won: bool) {
+    /// Records whether the last connection to `peer` was a call-back or a direct dial.
+    pub(super) fn set_called_back(&self, peer: NodeId, is_call_back: bool) {
         let mut peers = locked(&self.called_back);
-        if has_won {
+        if is_call_back {
             peers.insert(peer);
         } else {
             peers.remove(&peer);
@@ -135,11 +135,10 @@ impl Routes {
     /// take effect without a reload.
     pub(super) async fn hints(&self, peer: NodeId) -> Vec<String> {
         let text = self.read_addresses().await;
-        // `written` is from the controller's address file, and `set` is from the node's settings.
-        let written = numbered(text.lines()).filter(|(id, _)| *id == peer).map(|(_, at)| at);
-        let set = self.hints.get().into_iter().flat_map(|(peers, _)| peers);
-        let set = set.filter(|hint| hint.id == peer).map(|hint| hint.address.as_str());
-        written.take(1).chain(set).map(str::to_owned).collect()
+        let from_file = numbered(text.lines()).filter(|(id, _)| *id == peer).map(|(_, at)| at);
+        let hints = self.hints.get().into_iter().flat_map(|(peers, _)| peers);
+        let from_settings = hints.filter(|hint| hint.id == peer).map(|hint| hint.address.as_str());
+        from_file.take(1).chain(from_settings).map(str::to_owned).collect()
     }
 
     /// Returns the nodes for which [`ADDRESSES`] lists both a name and an address.

@@ -62,13 +62,14 @@ impl SampleLinks {
                 (requests, responses)
             });
             responses.mark_unchanged();
-            let _already_queued = requests.try_send(peer.clone());
+            // If the queue is full, a request is already pending.
+            let _ = requests.try_send(peer.clone());
             waiting.push((peer.name.clone(), responses.clone()));
         }
         let deadline = tokio::time::Instant::now() + limit;
         let mut found = Vec::new();
         for (name, mut responses) in waiting {
-            let _late = tokio::time::timeout_at(deadline, responses.changed()).await;
+            let _ = tokio::time::timeout_at(deadline, responses.changed()).await;
             let fresh =
                 responses.borrow().clone().filter(|(at, _)| at.elapsed() < RESPONSE_AGE_MAX);
             found.extend(fresh.map(|(_, bytes)| (name, bytes)));
@@ -96,7 +97,9 @@ async fn serve(
             }
         }
         // After a failure, close the connection, so that the next request dials again.
-        connection.take_if(|_| sample.is_none()).inspect(Connection::cut);
+        if sample.is_none() {
+            connection.take().inspect(Connection::cut);
+        }
         responder.send_replace(sample);
     }
     connection.inspect(Connection::cut);

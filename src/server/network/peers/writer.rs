@@ -219,7 +219,8 @@ impl<'a> Writer<'a> {
         // request when a connection closes.
         let receipt = self.connection.receipt(padding).with_subscriber(Dispatch::none());
         self.awaited.push(Box::pin(receipt));
-        (self.bytes, self.next_probe) = (0, self.requested + PROBE_INTERVAL);
+        self.bytes = 0;
+        self.next_probe = self.requested + PROBE_INTERVAL;
     }
 
     /// Waits for `write` to complete. Returns `None` after `limit` has passed without any progress.

@@ -60,6 +60,7 @@ pub(crate) struct SshHandler {
     control: SocketControl,
     /// The memory budget of the connection, which applies once a user has logged in.
     budget: ConnectionBudget,
+    /// The completed login, shared with the task that closes the connection if trust is lost.
     known: CurrentLogin,
     principal: Option<Principal>,
     /// The accepted login. It is moved to `known` when russh completes the authentication.
@@ -164,16 +165,18 @@ impl SshHandler {
         // Keep back part of an OpenSSH client's window, to detect that its reader has exited.
         let has_reserve = is_text && is_needed_for(session.remote_sshid());
         let shortcut = terminal.is_none().then(|| shortcut_to(&write, has_reserve));
-        let (mut opened, far) =
+
+        let (mut opened, transport) =
             ExecSession::open(principal, self.source, request, pty, self.budget.clone());
         opened.output.variables = channel.variables;
         opened.output.login_period = Some(self.login_period.clone());
         opened.output.set_shortcut(shortcut.clone());
         opened.output.set_probe(Probe(session.handle()));
-        let TransportEnds { stdin, output, life } = far;
+        let TransportEnds { stdin, output, life } = transport;
         if !self.sessions.enter(id, &life, stdin.raw_mode(), session.handle()) {
             return session.channel_failure(id);
         }
+
         let keyboard = terminal.map(|terminal| terminal.keyboard(opened.output.echo()));
         let show = if keyboard.is_some() { to_screen } else { std::convert::identity };
         channel.purpose = Purpose::Session { stdin, life: life.clone(), keyboard };
@@ -357,10 +360,13 @@ impl Handler for SshHandler {
         let id = channel.id();
         // Drop the read half, so that russh neither queues data nor waits for a reader.
         let (_unused, write) = channel.split();
-        let write = Some(write);
-        let purpose = Purpose::Idle;
-        let variables = Default::default();
-        let channel = ServerChannel { write, terminal: None, variables, granted: None, purpose };
+        let channel = ServerChannel {
+            write: Some(write),
+            terminal: None,
+            variables: Default::default(),
+            granted: None,
+            purpose: Purpose::Idle,
+        };
         self.channels.insert(id, channel);
         reply.accept().await;
         Ok(())
@@ -408,7 +414,9 @@ impl Handler for SshHandler {
         _size: u32,
         _session: &mut Session,
     ) -> Result<(), russh::Error> {
-        self.channels.get(&id).iter().flat_map(|it| &it.granted).for_each(|it| it.notify_one());
+        if let Some(granted) = self.channels.get(&id).and_then(|it| it.granted.as_ref()) {
+            granted.notify_one();
+        }
         Ok(())
     }
 

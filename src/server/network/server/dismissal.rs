@@ -85,15 +85,16 @@ impl OpenSessions {
         let reason = super::terminal::to_screen(render_failure(&failure, Format::Table));
         let output = [RESET_SCREEN, &reason].concat();
         let sending = async {
+            // Errors are ignored, because the connection is about to be aborted anyway.
             for id in views {
-                let _gone = handle.data(id, output.clone()).await;
-                let _gone = handle.exit_status_request(id, Code::Denied.exit().into()).await;
-                let _gone = handle.eof(id).await;
-                let _gone = handle.close(id).await;
+                let _ = handle.data(id, output.clone()).await;
+                let _ = handle.exit_status_request(id, Code::Denied.exit().into()).await;
+                let _ = handle.eof(id).await;
+                let _ = handle.close(id).await;
             }
             // Wait for the full timeout, so that the client has time to display the message.
             std::future::pending::<()>().await;
         };
-        let _time_is_up = tokio::time::timeout(MESSAGE_TIMEOUT, sending).await;
+        let _ = tokio::time::timeout(MESSAGE_TIMEOUT, sending).await;
     }
 }

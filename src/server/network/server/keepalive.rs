@@ -25,10 +25,10 @@ pub(super) fn configure(socket: &impl AsFd, settings: &Settings) -> io::Result<(
     let every = settings.client_keepalive.max(SECOND);
     let silence = settings.client_silence_max.max(every * 2);
     // The first interval is the idle time before the first probe.
-    let times = silence.as_secs() / every.as_secs() - 1;
+    let probes = silence.as_secs() / every.as_secs() - 1;
     sockopt::set_tcp_keepidle(socket, every)?;
     sockopt::set_tcp_keepintvl(socket, every)?;
-    sockopt::set_tcp_keepcnt(socket, u32::try_from(times).unwrap_or(u32::MAX).min(PROBES_MAX))?;
+    sockopt::set_tcp_keepcnt(socket, u32::try_from(probes).unwrap_or(u32::MAX).min(PROBES_MAX))?;
     sockopt::set_socket_keepalive(socket, true)?;
     // Keepalives cover only an idle connection. If sent data is unacknowledged, the kernel
     // retransmits it instead, by default for about 15 minutes. `TCP_USER_TIMEOUT` shortens that

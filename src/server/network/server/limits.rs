@@ -123,12 +123,14 @@ impl Admission {
         if state.pending.len() >= limits.unauthenticated_max {
             cut += state.evict_oldest(|_| true);
         }
-        let most = self.connections_max();
-        let is_spare = state.connections >= most;
+
+        let limit = self.connections_max();
+        let is_spare = state.connections >= limit;
         // A spare login is useful only if some user has several connections (`is_uneven`).
-        if is_spare && (state.connections >= most + SPARE_LOGINS_MAX || !self.users.is_uneven()) {
+        if is_spare && (state.connections >= limit + SPARE_LOGINS_MAX || !self.users.is_uneven()) {
             return Entry::Full;
         }
+
         state.connections += 1;
         state.next += 1;
         let number = state.next;
@@ -187,16 +189,16 @@ impl ConnectionPermit {
         user: Option<&str>,
         control: &SocketControl,
     ) -> Result<(), String> {
-        let most = self.admission.connections_max();
+        let limit = self.admission.connections_max();
         let mut state = self.admission.lock();
         state.forget(self.number);
         let users = &self.admission.users;
         let tenant = Tenant::named(user.unwrap_or_default());
         // A spare connection needs an eviction if the authenticated ones now exceed the limit.
-        let is_over = self.is_spare && state.connections - state.pending.len() > most;
+        let is_over = self.is_spare && state.connections - state.pending.len() > limit;
         if is_over && !users.evict_for(&tenant) {
             Activity::of(&tenant).refused(Resource::Connections);
-            return Err(full_message(most));
+            return Err(full_message(limit));
         }
         self.loan = user.and_then(|_| users.try_take(&tenant, control.abort_token()));
         Ok(())

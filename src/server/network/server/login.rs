@@ -26,7 +26,8 @@ pub(crate) struct CurrentLogin {
 impl CurrentLogin {
     pub(super) fn set(&self, login: ClientLogin) {
         self.current.send_replace(Some(login));
-        let _set_already = self.completed.set(());
+        // After a renewal, `completed` is already set.
+        let _ = self.completed.set(());
     }
 
     /// Replaces the login's certificate with a renewed one, which is given in OpenSSH's text
@@ -41,6 +42,9 @@ impl CurrentLogin {
     }
 
     /// Returns why an unauthenticated connection must be closed. Never returns after a login.
+    ///
+    /// `call` is set on a [call-back](crate::network::call_backs). That permit counts the pending
+    /// call-backs to the peer, and is released at the login.
     pub(super) async fn until_aborted(
         &self,
         settings: &Settings,

@@ -231,14 +231,15 @@ impl Server {
                 .map_err(|source| BindError::Resolve { address: address.clone(), source })?;
             addresses.extend(resolved);
         }
+
         let mut listeners = Vec::new();
         for address in &addresses {
             // Whether this IPv6 socket shares its port with a separate socket for all of IPv4.
-            let shared = has_all_of_ipv4(&addresses, address.port()) && address.is_ipv6();
-            match listen_on(*address, shared) {
+            let shares_port = has_all_of_ipv4(&addresses, address.port()) && address.is_ipv6();
+            match listen_on(*address, shares_port) {
                 Ok(listener) => listeners.push(listener),
                 // The host has no IPv6, so the IPv4 wildcard listener covers all its addresses.
-                Err(error) if shared && lacks_ipv6(&error) => {
+                Err(error) if shares_port && lacks_ipv6(&error) => {
                     info!(%address, "this host has no IPv6");
                 }
                 Err(source) => return Err(BindError::Bind { address: *address, source }),
@@ -247,6 +248,7 @@ impl Server {
         if listeners.is_empty() {
             return Err(BindError::None);
         }
+
         let ServerOptions { local, settings, trust, keys, peers, sessions, counters, watchdog } =
             options;
         let possible = connections_possible();
@@ -291,12 +293,12 @@ impl Server {
 
     /// Sets the threads that serve connections.
     pub fn serve_on(&self, threads: Arc<ClientThreads>) {
-        let _set_already = self.shared.threads.set(threads);
+        let _ = self.shared.threads.set(threads);
     }
 
     pub(super) fn share(&self, call_backs: Arc<CallBacks>, processes: Arc<Processes>) {
-        let _set_already = self.shared.context.processes.set(processes);
-        let _set_already = self.shared.context.call_backs.set(call_backs);
+        let _ = self.shared.context.processes.set(processes);
+        let _ = self.shared.context.call_backs.set(call_backs);
     }
 
     /// Serves connections until `stop` is cancelled, then disconnects all clients and returns.

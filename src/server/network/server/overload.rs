@@ -42,8 +42,7 @@ impl Rejector {
         let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else { return };
         let message = [version.as_bytes(), b"\r\n", &disconnect(reason)].concat();
         tokio::spawn(async move {
-            let _gone_or_slow =
-                tokio::time::timeout(READ_MAX, send_and_drain(stream, &message)).await;
+            let _ = tokio::time::timeout(READ_MAX, send_and_drain(stream, &message)).await;
             drop(permit);
         });
     }

@@ -10,6 +10,6 @@ impl Probe {
         // russh's handle cannot send a ping. As a substitute, ask the client to cancel a port
         // forwarding that does not exist. The client must respond with a rejection (RFC 4254,
         // sections 4 and 7.1), which shows that it is alive.
-        let _refused = self.0.cancel_forward_tcpip(String::new(), 0).await;
+        let _ = self.0.cancel_forward_tcpip(String::new(), 0).await;
     }
 }

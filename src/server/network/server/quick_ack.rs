@@ -28,7 +28,8 @@ impl<L> QuickAck<L> {
 /// after each read.
 #[cfg(target_os = "linux")]
 fn acknowledge(stream: &TcpStream) {
-    let _only_slower = rustix::net::sockopt::set_tcp_quickack(stream, true);
+    // A failure only makes the login slower.
+    let _ = rustix::net::sockopt::set_tcp_quickack(stream, true);
 }
 
 #[cfg(not(target_os = "linux"))]

@@ -137,7 +137,7 @@ impl Output {
     pub async fn finish(self, exit: u32) {
         // Disable direct writes permanently, so that no output can follow the exit status.
         self.hold(1);
-        let _gone = self.put(OutputEvent::Exit(exit)).await;
+        let _ = self.put(OutputEvent::Exit(exit)).await;
     }
 
     /// Waits until the client disconnects or sends a stop signal (INT, TERM, HUP or QUIT). Output
@@ -256,7 +256,7 @@ impl Echo {
         if let Some(queue) = self.0.upgrade()
             && !bytes.is_empty()
         {
-            let _full_or_gone = queue.try_send(OutputEvent::Stdout(bytes));
+            let _ = queue.try_send(OutputEvent::Stdout(bytes));
         }
     }
 }
@@ -309,9 +309,9 @@ impl ExecSession {
         holder: ConnectionBudget,
     ) -> (ExecSession, TransportEnds) {
         let (feed, stdin) = stdin(&holder);
-        let (queue, output) = mpsc::channel(OUTPUT_CHUNKS_MAX);
+        let (queue, events) = mpsc::channel(OUTPUT_CHUNKS_MAX);
         let life = Lifecycle { holder, ..Lifecycle::default() };
-        let near = Output {
+        let output = Output {
             queue,
             life: life.clone(),
             shortcut: None,
@@ -319,8 +319,8 @@ impl ExecSession {
             variables: Variables::default(),
             login_period: None,
         };
-        let session = ExecSession { principal, source, request, pty, stdin, output: near };
-        (session, TransportEnds { stdin: feed, output, life })
+        let session = ExecSession { principal, source, request, pty, stdin, output };
+        (session, TransportEnds { stdin: feed, output: events, life })
     }
 
     /// Creates a *detached* session, which has no SSH connection. The local socket and tests use
@@ -357,12 +357,12 @@ impl Attachment {
     /// send input while the handler waits for its output to be read.
     pub fn streams(&mut self) -> (AttachedInput<'_>, AttachedOutput<'_>) {
         let TransportEnds { stdin, output, life } = &mut self.far;
-        (AttachedInput { far: (stdin, life) }, AttachedOutput { far: output })
+        (AttachedInput { stdin, life }, AttachedOutput { events: output })
     }
 
     /// Sends input, and waits while the input buffer is full.
     pub async fn push(&self, chunk: &[u8]) {
-        AttachedInput { far: (&self.far.stdin, &self.far.life) }.push(chunk).await;
+        AttachedInput { stdin: &self.far.stdin, life: &self.far.life }.push(chunk).await;
     }
 
     /// Signals the end of input.
@@ -384,19 +384,20 @@ impl Attachment {
 /// The input of a detached session.
 #[derive(Debug)]
 pub struct AttachedInput<'a> {
-    far: (&'a StdinFeed, &'a Lifecycle),
+    stdin: &'a StdinFeed,
+    life: &'a Lifecycle,
 }
 
 /// The output of a detached session.
 #[derive(Debug)]
 pub struct AttachedOutput<'a> {
-    far: &'a mut mpsc::Receiver<OutputEvent>,
+    events: &'a mut mpsc::Receiver<OutputEvent>,
 }
 
 impl AttachedInput<'_> {
     /// Sends input. See [`Attachment::push`].
     pub async fn push(&self, chunk: &[u8]) {
-        let (stdin, _) = self.far;
+        let stdin = self.stdin;
         for part in chunk.chunks(STDIN_HIGH_WATER_BYTES) {
             stdin.wait_for_capacity().await;
             let pushed = stdin.push(part);
@@ -406,29 +407,29 @@ impl AttachedInput<'_> {
 
     /// Waits until at most `bytes` bytes of input are unread.
     pub async fn drained_to(&self, bytes: usize) {
-        self.far.0.drained_to(bytes).await;
+        self.stdin.drained_to(bytes).await;
     }
 
     /// Waits until [`Output::cut_off`] is called.
     pub async fn cut_off(&self) {
-        self.far.1.closed().await;
+        self.life.closed().await;
     }
 
     /// Signals the end of input. See [`Attachment::end`].
     pub fn end(&self) {
-        self.far.0.end();
+        self.stdin.end();
     }
 
     /// Asks the session to stop. See [`Attachment::interrupt`].
     pub fn interrupt(&self) {
-        self.far.1.interrupt();
+        self.life.interrupt();
     }
 }
 
 impl AttachedOutput<'_> {
     /// Returns the next output event. See [`Attachment::next`].
     pub async fn next(&mut self) -> Option<OutputEvent> {
-        self.far.recv().await
+        self.events.recv().await
     }
 }
 

@@ -82,7 +82,7 @@ impl Keyboard {
         let rest = std::mem::take(&mut self.editor.line);
         // Ignore an overflow of the input buffer. It means that the command has fallen so far
         // behind in reading its input that the channel is about to be closed anyway.
-        let _overflow = stdin.push(&rest);
+        let _ = stdin.push(&rest);
         stdin.end();
     }
 }
@@ -161,10 +161,9 @@ impl Editor {
 
     /// Erases the last character, which may span several UTF-8 bytes.
     fn erase(&mut self, echo: &mut Vec<u8>) {
-        // Whether `byte` is a UTF-8 continuation byte.
-        let within = |byte: u8| byte & 0xc0 == 0x80;
+        let is_utf8_continuation = |byte: u8| byte & 0xc0 == 0x80;
         let Some(mut last) = self.line.pop() else { return };
-        while within(last)
+        while is_utf8_continuation(last)
             && let Some(before) = self.line.pop()
         {
             last = before;

@@ -39,7 +39,8 @@ pub(super) async fn open(
     limit: Duration,
 ) -> Opening {
     let mut line = [0; LINE_BYTES];
-    let _silent_or_gone = tokio::time::timeout(FIRST_BYTE_WAIT, stream.peek(&mut line[..1])).await;
+    // After a timeout or an error, `line` stays zero, so the connection is treated as SSH.
+    let _ = tokio::time::timeout(FIRST_BYTE_WAIT, stream.peek(&mut line[..1])).await;
     if !LINE_START.as_bytes().starts_with(&line[..1]) {
         return Opening::Ssh(stream);
     }

@@ -89,7 +89,8 @@ impl WindowReserve {
             self.packet = self.packet.max(window);
             // A whole packet fits. Use at most half of it, which leaves the reserve.
             if window == self.packet {
-                (self.probed, self.has_prompted) = (None, false);
+                self.probed = None;
+                self.has_prompted = false;
                 return Some((window / 2).max(1));
             }
             if timeout_at(probe_at, self.granted.notified()).await.is_err() {

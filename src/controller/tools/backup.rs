@@ -38,9 +38,9 @@ pub fn save_to<'a>(
     let renewed = renew_operator(cluster);
     // Ignore a failed renewal if the existing certificate is still usable.
     let client = cluster.node_client().map_err(|failure| renewed.err().unwrap_or(failure))?;
-    let (nodes, none) = sources(cluster, &client, consistency);
+    let (nodes, no_source) = sources(cluster, &client, consistency);
     if nodes.is_empty() {
-        return Err(none);
+        return Err(no_source);
     }
     let endpoints = nodes.iter().map(|node| client.endpoint(&Contact::of(node)));
     let source = client.run(copy_from_any(&endpoints.collect::<Vec<_>>(), consistency, file))?;
@@ -145,7 +145,7 @@ async fn copy(
         let hint = ctl_hint!("nothing is lost; see {}, and back up again", "status");
         DownloadError::Remote(Failure::new(Code::NoQuorum, why, hint))
     };
-    let here = |error: io::Error| DownloadError::Local(write_error(path, &error));
+    let cannot_write = |error: io::Error| DownloadError::Local(write_error(path, &error));
     let verb = Verb::Snapshot(SnapshotCommand::Save { consistency });
     let command = ParsedCommand { verb, timeout: QUERY_TIMEOUT, format: None }.to_line();
     let stream = endpoint.ask(&command, endpoint.with_start_time(QUERY_TIMEOUT)).await;
@@ -156,22 +156,23 @@ async fn copy(
         }
         other => broken(other.to_string()),
     })?;
+
     let mut input = stream.input;
     let mut output = stream.output;
     // If the connection is already closed, the read below reports it.
-    let _gone = input.end().await;
+    let _ = input.end().await;
     let mut stderr = Vec::new();
     loop {
         let Ok(event) = tokio::time::timeout(IDLE_TIMEOUT, output.next()).await else {
             return Err(broken(format!("it sent nothing for {} s", IDLE_TIMEOUT.as_secs())));
         };
         match event {
-            ChannelEvent::Stdout(bytes) => file.write_all(&bytes).map_err(here)?,
+            ChannelEvent::Stdout(bytes) => file.write_all(&bytes).map_err(cannot_write)?,
             ChannelEvent::Stderr(bytes) => {
                 let space = STDERR_BYTES_MAX.saturating_sub(stderr.len());
                 stderr.extend_from_slice(&bytes[..bytes.len().min(space)]);
             }
-            ChannelEvent::Exit(0) => return file.sync_all().map_err(here),
+            ChannelEvent::Exit(0) => return file.sync_all().map_err(cannot_write),
             ChannelEvent::Exit(_) => {
                 let text = String::from_utf8_lossy(&stderr);
                 let reported = Failure::from_text(&text).map(Failure::received);

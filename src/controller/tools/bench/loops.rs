@@ -181,8 +181,8 @@ pub async fn open_loop<C: Client + Clone>(clients: Vec<C>, rate: u32, load: Load
 /// Waits for all client tasks and merges their results.
 async fn merge_results(clients: JoinSet<Measured>, load: Load) -> Measured {
     let mut all = Measured::default();
-    for of_one in clients.join_all().await {
-        all.merge(of_one);
+    for measured in clients.join_all().await {
+        all.merge(measured);
     }
     all.took = load.from.elapsed().min(load.length);
     all

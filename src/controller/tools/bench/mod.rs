@@ -146,6 +146,7 @@ pub fn run(
     on_step(&format!("connect {} clients", options.clients))?;
     let connected = connect(&nodes, &prefix, options.clients, options.value_bytes);
     let clients = runtime.block_on(connected)?;
+
     on_step(&format!("write {} keys under {prefix}", options.keys))?;
     let written = runtime.block_on(write_keys(&clients, options, is_stopped));
     let measured = written.and_then(|()| {
@@ -153,9 +154,10 @@ pub fn run(
         let measured = runtime.block_on(measure(clients.clone(), options, is_stopped));
         must_have_successes(measured, options)
     });
+
     // Printing progress with `on_step` returns an error once the user has pressed Ctrl-C. Ignore
     // the error, because the keys must still be deleted.
-    let _interrupted = on_step("delete the keys");
+    let _ = on_step("delete the keys");
     let left =
         runtime.block_on(delete_keys(&clients)).err().map(|why| LeftKeys::new(&prefix, &why));
     match (measured, left) {

@@ -146,7 +146,7 @@ impl BenchReport {
         );
         self.requests.iter().for_each(|requests| requests.write(&mut text));
         if self.unsent > 0 {
-            let _infallible = write!(
+            let _ = write!(
                 text,
                 "\n{} scheduled requests were never sent, because the cluster did not keep \
                  up;\nlatencies would be higher if they were included\n",
@@ -157,7 +157,7 @@ impl BenchReport {
             text.push_str("\nstopped early; these results are partial\n");
         }
         if let Some(left) = &self.left {
-            let _infallible = write!(text, "\n{}\nhint: {}\n", left.message(), left.hint);
+            let _ = write!(text, "\n{}\nhint: {}\n", left.message(), left.hint);
         }
         text
     }
@@ -191,7 +191,7 @@ impl RequestReport {
 
     fn write(&self, text: &mut String) {
         let RequestReport { kind, answered, per_second, .. } = self;
-        let _infallible = writeln!(text, "\n{kind}: {answered} answered, {per_second} per second");
+        let _ = writeln!(text, "\n{kind}: {answered} answered, {per_second} per second");
         if *answered > 0 {
             let [p50, p90, p99, p999, longest] = [
                 self.p50_seconds,
@@ -201,7 +201,7 @@ impl RequestReport {
                 self.longest_seconds,
             ]
             .map(readable);
-            let _infallible = write!(
+            let _ = write!(
                 text,
                 "  p50 {p50}  p90 {p90}  p99 {p99}  p99.9 {p999}  longest {longest}\n\n\
                  {:>11} {:>11} {:>11}\n",
@@ -210,7 +210,7 @@ impl RequestReport {
             self.draw(text);
         }
         for FailedRequests { code, count, message } in &self.failed {
-            let _infallible = writeln!(text, "  {count} failed ({code}): {message}");
+            let _ = writeln!(text, "  {count} failed ({code}): {message}");
         }
     }
 
@@ -223,7 +223,7 @@ impl RequestReport {
             // Round up, so that even a single request gets a bar.
             let bar = "#".repeat((count * BAR_MAX).div_ceil(most) as usize);
             let up_to = readable(*up_to_seconds);
-            let _infallible = writeln!(text, "{up_to:>11} {count:>11} {share:>9.2} %  {bar}");
+            let _ = writeln!(text, "{up_to:>11} {count:>11} {share:>9.2} %  {bar}");
         }
     }
 }

@@ -33,8 +33,8 @@ impl Offset {
         // clock showed `came` and `left` in between.
         let ahead =
             probed.came.saturating_sub(*asked) / 2 + probed.left.saturating_sub(*answered) / 2;
-        let there = probed.left.saturating_sub(probed.came);
-        let transit = answered.saturating_sub(*asked).saturating_sub(there);
+        let time_on_host = probed.left.saturating_sub(probed.came);
+        let transit = answered.saturating_sub(*asked).saturating_sub(time_on_host);
         Offset { micros: ahead, uncertain: (transit / 2).max(0) }
     }
 }
@@ -59,12 +59,12 @@ fn reference_offset(offsets: &[i64]) -> i64 {
 /// Compares each host's clock, and the controller's clock, with the median.
 pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
     let all: Vec<i64> = offsets.iter().map(|(_, offset)| offset.micros).collect();
-    let common = reference_offset(&all);
+    let reference = reference_offset(&all);
     let whom = if all.len() == 1 { "this machine's" } else { "the median" };
     let row_for = |node: &str, micros: i64, uncertain: i64, remedy: String| {
         // Subtract the error bound, so that a slow network does not look like clock skew.
-        let off = micros.unsigned_abs().saturating_sub(uncertain.unsigned_abs());
-        let grade = Grade::at_most(Duration::from_micros(off), CLOCK_WARN, CLOCK_FAIL);
+        let skew = micros.unsigned_abs().saturating_sub(uncertain.unsigned_abs());
+        let grade = Grade::at_most(Duration::from_micros(skew), CLOCK_WARN, CLOCK_FAIL);
         let direction = if micros < 0 { "behind" } else { "ahead of" };
         let off = span(micros.unsigned_abs());
         let uncertain = span(uncertain.unsigned_abs());
@@ -75,7 +75,7 @@ pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
     for (node, offset) in offsets {
         let remedy =
             format!("synchronize the clock on the host of {node} with chrony or systemd-timesyncd");
-        rows.push(row_for(node, offset.micros.saturating_sub(common), offset.uncertain, remedy));
+        rows.push(row_for(node, offset.micros.saturating_sub(reference), offset.uncertain, remedy));
     }
     if offsets.len() > 1 {
         // All offsets are measured relative to the controller's clock, so that clock has no error
@@ -83,7 +83,7 @@ pub fn grade_clocks(offsets: &[(&str, Offset)]) -> Vec<Row> {
         let uncertain = offsets.iter().map(|(_, offset)| offset.uncertain).min().unwrap_or(0);
         let remedy =
             "correct the clock of this machine: it sets the validity dates of certificates";
-        rows.push(row_for(CONTROLLER, common.saturating_neg(), uncertain, remedy.to_owned()));
+        rows.push(row_for(CONTROLLER, reference.saturating_neg(), uncertain, remedy.to_owned()));
     }
     rows
 }

@@ -28,7 +28,7 @@ pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, DialResults)]) -> Vec<Ro
         let mut logged_in = Vec::new();
         let mut recognised = Vec::new();
         let mut slowest = 0;
-        for (from, dialled) in of(node, tried) {
+        for (from, dialled) in dials_to(node, tried) {
             match dialled.outcome {
                 Outcome::LoggedIn => {
                     logged_in.push(from);
@@ -72,7 +72,7 @@ pub fn grade_links(nodes: &[&NodeSpec], tried: &[(&str, DialResults)]) -> Vec<Ro
 }
 
 /// Returns the hosts that dialled a node, with the results.
-fn of<'a>(
+fn dials_to<'a>(
     node: &'a NodeSpec,
     tried: &'a [(&'a str, DialResults)],
 ) -> impl Iterator<Item = (&'a str, &'a Dialled)> {
@@ -109,11 +109,11 @@ fn grade_pair(
             format!("{from} cannot connect to it, but does not need to"),
         );
     }
-    let back = of(peer, tried).find(|(caller, _)| caller == name);
+    let back = dials_to(peer, tried).find(|(caller, _)| caller == name);
+    // This is `None` if the opposite direction was not tested.
+    let node_reaches_peer = back.map(|(_, back)| !is_unreachable(&back.outcome));
     let mut row = grade_link(node, from, dialled);
-    // Match on whether `node` reaches `peer` (`None` if that was not tested), and on whether `node`
-    // is outbound-only.
-    match (back.map(|(_, back)| !is_unreachable(&back.outcome)), node.dials_out()) {
+    match (node_reaches_peer, node.dials_out()) {
         // The opposite direction works: `node` reaches `peer`. That is enough here even if `peer`
         // rejected the login, because the rejection gets its own row.
         (Some(true), true) => {

@@ -81,6 +81,7 @@ fn try_logins<'a>(
     if dials.len() > 1 || subjects.len() > 1 {
         on_step(&format!("log in from each to each of {}", counted(dials.len(), "node")))?;
     }
+
     let tried = in_parallel(subjects, |subject| {
         let others = dials.iter().filter(|dial| dial.node != subject.node.name);
         let others: Vec<Dial> = others.map(|dial| (*dial).clone()).collect();
@@ -93,11 +94,12 @@ fn try_logins<'a>(
             dialled.map_or_else(DialResults::Failed, DialResults::Dialled)
         }
     });
+
     in_parallel(subjects, |subject| {
         if dials.iter().any(|dial| dial.test_listener && dial.node == subject.node.name) {
             // Ignore a failure to stop the listener. It exits anyway when the controller's helper
             // process (the agent) on that host exits.
-            let _gone = cluster.host.stop_listener(&subject.paths);
+            let _ = cluster.host.stop_listener(&subject.paths);
         }
     });
     let names = subjects.iter().map(|subject| subject.node.name.as_str());
@@ -182,6 +184,7 @@ fn build_report(
     let seen = subjects.iter().map(|subject| (subject.node, &subject.examined.probed.found));
     let elsewhere = elsewhere(cluster, &seen.collect::<Vec<_>>());
     let links = grade_links(&nodes, tried);
+
     let mut rows: Vec<Row> = Vec::new();
     for (node, examined) in nodes.iter().zip(examined) {
         let of_node = |row: &&Row| row.node == node.name;
@@ -192,7 +195,8 @@ fn build_report(
                 rows.extend(grade_host(node, probed));
                 // If a running node gets new listen addresses, check that its host has them.
                 let missing = probed.found.running.map(|_| cluster.host.missing_addresses(paths));
-                rows.push(match missing.transpose().map(|all| all.into_iter().flatten().next()) {
+                let first_missing = missing.transpose().map(|all| all.into_iter().flatten().next());
+                rows.push(match first_missing {
                     Ok(Some(address)) => no_address(node, address),
                     Ok(None) => grade_port(node, &probed.found, refused),
                     Err(error) => Row::failed(&node.name, "port", &error),
@@ -213,6 +217,7 @@ fn build_report(
     // The row for the controller's own clock belongs to no node.
     let of_none = |row: &&Row| cluster.topology.node(&row.node).is_none();
     rows.extend(clocks.iter().filter(of_none).cloned());
+
     let hosts = nodes.iter().zip(examined);
     let hosts = hosts.map(|(node, examined)| host_report(node, examined.as_ref().ok()));
     Report::new(&cluster.topology.cluster, hosts.collect(), rows)

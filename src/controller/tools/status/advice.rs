@@ -20,6 +20,7 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
             ctl_hint!("a recovery is unfinished; see what remains to be done: {}", "recover");
         return;
     }
+
     // Sort the members: `wiped` have lost their data, `unreached` cannot be contacted at all, and
     // `all_run` is true if all the others respond and their hosts can be inspected.
     let mut wiped = Vec::new();
@@ -36,6 +37,7 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
             found => all_run &= responds && found.is_some_and(Result::is_ok),
         }
     }
+
     let members = Membership::reported(&seen.responses).unwrap_or_else(|| Membership::from(&state));
     if members.having("learner").iter().any(|learner| !names.iter().any(|name| name == *learner)) {
         // The cluster has a learner (a node that stores data) that is missing from our records,
@@ -43,7 +45,8 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
         // data, so do not suggest a recovery.
         return;
     }
-    let mut is_needed = !can_do_without(&members, &wiped);
+
+    let mut needs_recovery = !can_do_without(&members, &wiped);
     // Inspecting the surviving nodes shows more precisely whether a recovery is needed. Do so only
     // if all of them are running. Inspecting a stopped node means reading its log, which is too
     // slow for `status`.
@@ -55,11 +58,12 @@ pub(crate) fn advise(cluster: &Cluster, seen: &Observed, overview: &mut Overview
             (overview.why, overview.next) = (failure.message, failure.hint);
             return;
         }
-        is_needed = !survivors.are_enough();
+        needs_recovery = !survivors.are_enough();
     }
+
     let lost = [wiped, unreached].concat();
     let flag = if lost.is_empty() { String::new() } else { format!(" --lost {}", lost.join(",")) };
-    if is_needed {
+    if needs_recovery {
         overview.next = ctl_hint!(
             "too few logs remain to serve requests; see how to recover from them: {}",
             "recover{flag}"

@@ -170,23 +170,25 @@ struct LastShown {
 }
 
 impl LastShown {
-    fn record(&mut self, own: Option<Moment>, body: &Body) {
-        match own {
-            Some(_) => (self.last, self.untimed) = (Some(body.clone()), 0),
+    fn record(&mut self, timestamp: Option<Moment>, body: &Body) {
+        match timestamp {
+            Some(_) => {
+                self.last = Some(body.clone());
+                self.untimed = 0;
+            }
             None => self.untimed += 1,
         }
-        self.newest = self.newest.max(own);
+        self.newest = self.newest.max(timestamp);
     }
 
-    /// Returns whether the line `body`, whose timestamp is `own`, is newer than every line shown so
-    /// far. A protocol event is also newer if its sequence number is higher than that of the last
-    /// event shown.
-    fn is_older_than(&self, own: Option<Moment>, body: &Body) -> bool {
+    /// Returns whether the line `body` is newer than every line shown so far. A protocol event is
+    /// also newer if its sequence number is higher than that of the last event shown.
+    fn is_older_than(&self, timestamp: Option<Moment>, body: &Body) -> bool {
         let by_number = match (&self.last, body) {
             (Some(Body::Event(last)), Body::Event(event)) => event.seq > last.seq,
             _ => false,
         };
-        own > self.newest || by_number
+        timestamp > self.newest || by_number
     }
 }
 
@@ -203,17 +205,16 @@ enum Skip {
 }
 
 impl Skip {
-    /// Returns whether to skip a line, whose timestamp is `own`. Skipping ends at the first new
-    /// line.
-    fn skips(&mut self, own: Option<Moment>, body: &Body) -> bool {
+    /// Returns whether to skip a line. Skipping ends at the first new line.
+    fn skips(&mut self, timestamp: Option<Moment>, body: &Body) -> bool {
         match self {
             Skip::Nothing => return false,
-            Skip::Untimed(left) if own.is_none() && *left > 0 => {
+            Skip::Untimed(left) if timestamp.is_none() && *left > 0 => {
                 *left -= 1;
                 return true;
             }
             Skip::Untimed(_) => {}
-            Skip::Until(seen) if seen.is_older_than(own, body) => {}
+            Skip::Until(seen) if seen.is_older_than(timestamp, body) => {}
             Skip::Until(seen) => {
                 if seen.last.as_ref() == Some(body) {
                     *self = Skip::Untimed(seen.untimed);
@@ -255,7 +256,7 @@ impl Source {
                 format!("{}: {trouble}", self.node)
             };
             if !std::mem::replace(&mut self.is_outage_reported, true) {
-                let _receiver_gone = self.queue.send(Shown::ConnectError(trouble.clone())).await;
+                let _ = self.queue.send(Shown::ConnectError(trouble.clone())).await;
             }
             if !self.request.follow || self.queue.is_closed() {
                 return Some(trouble);
@@ -281,7 +282,7 @@ impl Source {
         let mut input = stream.input;
         let mut output = stream.output;
         // If the connection is already closed, the read below reports it.
-        let _gone = input.end().await;
+        let _ = input.end().await;
         let mut buffer = Vec::new();
         let mut stderr = Vec::new();
         self.skip = match self.seen.last {
@@ -319,14 +320,14 @@ impl Source {
         };
         let lines: Vec<u8> = buffer.drain(..=end).collect();
         for line in lines.split(|&byte| byte == b'\n').filter(|line| !line.is_empty()) {
-            let (own, body) = parse_line(line)?;
+            let (timestamp, body) = parse_line(line)?;
             self.is_outage_reported = false;
-            if self.skip.skips(own, &body) {
+            if self.skip.skips(timestamp, &body) {
                 continue;
             }
             // A line without a timestamp inherits the previous timestamp.
-            let at = own.or(self.seen.newest).unwrap_or_default();
-            self.seen.record(own, &body);
+            let at = timestamp.or(self.seen.newest).unwrap_or_default();
+            self.seen.record(timestamp, &body);
             let line = NodeLine { at, node: self.node.clone(), body };
             if self.queue.send(Shown::Line(line)).await.is_err() {
                 return Ok(());

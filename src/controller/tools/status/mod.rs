@@ -70,6 +70,7 @@ pub fn gather(cluster: &Cluster) -> Result<Status, Failure> {
             seen.found.insert(node, Err(format!("{}; {}", failure.message, failure.hint)));
         }
     }
+
     let client = client_after_catching_up(cluster, &reached(&nodes, &seen.found));
     if let Ok(client) = &client {
         seen.responses = client.query_all(&cluster.contacts(), QUERY_TIMEOUT);
@@ -84,6 +85,7 @@ pub fn gather(cluster: &Cluster) -> Result<Status, Failure> {
             return Err(credentials_error(cluster, failure));
         }
     }
+
     // A running node that does not respond may still be starting. Its log shows the progress.
     let is_silent = |node: &&&NodeSpec| {
         seen.found.get(&node.name).is_some_and(runs)
@@ -95,6 +97,7 @@ pub fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         let progress = lines.ok().and_then(|lines| progress(&lines));
         seen.starting.extend(progress.map(|progress| (node.name.clone(), progress)));
     }
+
     seen.exists = exists(cluster, &seen.found);
     let mut differences = Vec::new();
     match facts(cluster, &seen) {
@@ -108,6 +111,7 @@ pub fn gather(cluster: &Cluster) -> Result<Status, Failure> {
     }
     // A node whose files the login account cannot read still reports its own health.
     seen.elsewhere.retain(|it| !matches!(it.place, Location::Mismatch(Mismatch::NoAccess(_))));
+
     let mut overview = overview(&cluster.topology, &seen);
     if !seen.has_quorum() && has_moved(cluster, &seen) {
         overview.next = ctl_hint!("{} moves the nodes to the addresses in the inventory", "deploy");
@@ -177,14 +181,14 @@ pub fn is_known(cluster: &Cluster) -> bool {
 /// Returns whether the cluster may exist. If a host cannot be inspected, the result is true,
 /// because a node may be installed there.
 fn exists(cluster: &Cluster, found: &HostStates) -> bool {
-    let is_on = |found: &HostState| {
+    let has_trace = |found: &HostState| {
         let others = found.held.iter().filter_map(|holder| holder.node.as_ref());
         let mut others = others.map(|other| &other.cluster);
         found.directory
             || found.running.is_some()
             || others.any(|other| *other == cluster.topology.cluster)
     };
-    found.values().any(|found| found.as_ref().map_or(true, is_on))
+    found.values().any(|found| found.as_ref().map_or(true, has_trace))
         || !matches!(cluster.state(), Ok(None))
         || !matches!(cluster.open_keys(), Ok(None))
 }

@@ -157,31 +157,33 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
     let serving = seen.responses.values().flatten().any(|status| status.health != "no_quorum");
     let conditions = nodes.iter().map(|node| seen.condition(&node.name));
     let conditions: Vec<Condition> = conditions.collect();
-    let is = |wanted: Condition| {
+    let names_in = |wanted: Condition| {
         let named = nodes.iter().zip(&conditions).filter(|(_, condition)| **condition == wanted);
         named.map(|(node, _)| node.name.as_str()).collect::<Vec<_>>()
     };
+
     let mut why: Vec<String> = seen.elsewhere.iter().map(ToString::to_string).collect();
     for (condition, what) in [
         (Condition::WithoutLog, "running although the log was deleted"),
         (Condition::Starting, "starting"),
         (Condition::Unresponsive, "not responding"),
     ] {
-        let names = is(condition);
+        let names = names_in(condition);
         if !names.is_empty() {
             why.push(format!("{} {what}", is_are(&names)));
         }
     }
+
     // `serving` is true if any node serves requests. `why` is empty if every node responds, has its
     // log, and is where the controller expects it.
     let (health, why, next) = match (serving, why.is_empty()) {
         _ if !seen.exists => ("no_quorum", never_deployed(topology), how_to_create()),
-        (true, true) if is(Condition::Unhealthy).is_empty() => {
+        (true, true) if names_in(Condition::Unhealthy).is_empty() => {
             ("healthy", String::new(), String::new())
         }
         (true, true) => (
             "degraded",
-            format!("{} not healthy", is_are(&is(Condition::Unhealthy))),
+            format!("{} not healthy", is_are(&names_in(Condition::Unhealthy))),
             link_advice(seen).unwrap_or_else(|| "see the nodes' errors".to_owned()),
         ),
         (true, false) => ("degraded", why.join("; "), advice(&nodes, seen)),
@@ -201,6 +203,7 @@ pub(crate) fn overview(topology: &Topology, seen: &Observed) -> Overview {
         ),
     };
     let next = history_advice(seen).unwrap_or(next);
+
     let leader = if serving || seen.has_quorum() { leader(&seen.responses) } else { None };
     let cluster = topology.cluster.clone();
     let health = health.to_owned();
@@ -227,11 +230,11 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
     let elsewhere = seen.elsewhere(name);
     // If the node is installed under another home directory, its files are not where we looked.
     // Take its pid and directory from the process that listens on its port.
-    let other = found.and_then(|found| found.held.iter().find(|holder| holder.node.is_some()));
-    let other = other.filter(|_| elsewhere.is_some());
+    let holder = found.and_then(|found| found.held.iter().find(|holder| holder.node.is_some()));
+    let port_holder = if elsewhere.is_some() { holder } else { None };
     let pid = found.and_then(|found| found.running);
-    let pid = pid.or_else(|| other?.process.as_ref().map(|(pid, _)| *pid));
-    let directory = other.and_then(|holder| Some(&holder.node.as_ref()?.directory));
+    let pid = pid.or_else(|| port_holder?.process.as_ref().map(|(pid, _)| *pid));
+    let directory = port_holder.and_then(|holder| Some(&holder.node.as_ref()?.directory));
     let status = seen.status(name);
     let error = match seen.condition(name) {
         Condition::Elsewhere => elsewhere.as_ref().map(ToString::to_string),
@@ -325,20 +328,22 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if let Some(fatal) = seen.blockers.iter().find(|blocker| blocker.stops_everything()) {
         return fatal.hint();
     }
-    let stopped = |node: &&NodeOverview| node.host_reached && !node.running;
-    let startable = |node: &&NodeOverview| seen.blocker(&node.name).is_none();
+
+    let is_stopped = |node: &&NodeOverview| node.host_reached && !node.running;
+    let is_unblocked = |node: &&NodeOverview| seen.blocker(&node.name).is_none();
     let mut advice = Vec::new();
-    let startable: Vec<&NodeOverview> = nodes.iter().filter(stopped).filter(startable).collect();
+    let startable: Vec<&NodeOverview> =
+        nodes.iter().filter(is_stopped).filter(is_unblocked).collect();
     let is_new = |node: &&NodeOverview| seen.on_host(&node.name).is_some_and(|found| !found.log);
     if startable.iter().any(is_new) {
         advice.push(ctl_hint!("install and start the new nodes: {}", "deploy"));
     } else if !startable.is_empty() {
         advice.push(ctl_hint!("start the stopped nodes: {}", "start"));
     }
-    if nodes
-        .iter()
-        .any(|it| !it.host_reached && it.state.is_none() && seen.blocker(&it.name).is_none())
-    {
+    let is_unreachable = |node: &NodeOverview| {
+        !node.host_reached && node.state.is_none() && seen.blocker(&node.name).is_none()
+    };
+    if nodes.iter().any(is_unreachable) {
         advice.push(ctl_hint!("find out why hosts cannot be reached: {}", "check"));
     }
     let is_silent = |node: &NodeOverview| {

@@ -68,9 +68,10 @@ fn describe(
     let copies = found.iter().flat_map(|found| &found.copies);
     let time = |seconds: u64| UNIX_EPOCH + Duration::from_secs(seconds.min(SECONDS_MAX));
     let text = |seconds| humantime::format_rfc3339_seconds(time(seconds)).to_string();
+
     // The TLS certificate file that expires first, with its expiry time.
-    let first = copies.clone().filter_map(|it| Some((it.expires?, it.source.clone()))).min();
-    let expired = first.as_ref().filter(|(end, _)| time(*end).elapsed().is_ok());
+    let first_expiry = copies.clone().filter_map(|it| Some((it.expires?, it.source.clone()))).min();
+    let expired = first_expiry.as_ref().filter(|(end, _)| time(*end).elapsed().is_ok());
     let expired = expired.map(|(_, file)| {
         format!("its copy of {} has expired, so TLS clients cannot connect", file.display())
     });
@@ -80,6 +81,7 @@ fn describe(
     });
     let warnings =
         stale.chain(found.iter().filter_map(|it| Some(it.fault(name)?.message))).collect();
+
     let (health, why) = match &found {
         Err(failure) => ("unknown", Some(failure.message.clone())),
         Ok(_) if has_lost_access => ("revoked", None),
@@ -92,6 +94,7 @@ fn describe(
             None => ("ready", None),
         },
     };
+
     let found = found.unwrap_or_default();
     let report = found.report.unwrap_or_default();
     SidecarStatus {
@@ -101,7 +104,7 @@ fn describe(
         pid: found.pid,
         version: report.version,
         certificate_expires: report.expiry.map(text),
-        tls_expires: first.map(|(end, _)| text(end)),
+        tls_expires: first_expiry.map(|(end, _)| text(end)),
         warnings,
         unencrypted: found
             .settings
@@ -115,26 +118,27 @@ fn describe(
 /// Formats the statuses as a table, followed by errors and warnings.
 pub fn to_table(all: &[SidecarStatus]) -> String {
     let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    let rows = all.iter().map(|one| {
+    let rows = all.iter().map(|status| {
         [
-            one.name.clone(),
-            cell(one.pid.map(|pid| pid.to_string())),
-            one.health.replace('_', " "),
-            cell(one.version.clone()),
-            cell(one.certificate_expires.iter().chain(&one.tls_expires).min().cloned()),
+            status.name.clone(),
+            cell(status.pid.map(|pid| pid.to_string())),
+            status.health.replace('_', " "),
+            cell(status.version.clone()),
+            cell(status.certificate_expires.iter().chain(&status.tls_expires).min().cloned()),
         ]
     });
     let mut text = table(["SIDECAR", "PID", "HEALTH", "VERSION", "CERTIFICATE EXPIRES"], rows);
-    for one in all {
+    for status in all {
         text.extend(
-            one.why
+            status
+                .why
                 .iter()
-                .chain(&one.warnings)
-                .chain(&one.unencrypted)
+                .chain(&status.warnings)
+                .chain(&status.unencrypted)
                 .map(|why| format!("{why}\n")),
         );
-        if !one.in_inventory {
-            text.push_str(&format!("sidecar {}: not in the inventory any more\n", one.name));
+        if !status.in_inventory {
+            text.push_str(&format!("sidecar {}: not in the inventory any more\n", status.name));
         }
     }
     text

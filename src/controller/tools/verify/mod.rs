@@ -157,9 +157,9 @@ pub fn verify(
     passive: bool,
     pace: Pace,
 ) -> Result<Vec<Verdict>, Interrupted> {
-    let run = Checks { nodes, roster, run, pace, keys: RefCell::default() };
-    let verdicts = run.checks(passive);
-    run.clean_up();
+    let checker = Checks { nodes, roster, run, pace, keys: RefCell::default() };
+    let verdicts = checker.checks(passive);
+    checker.clean_up();
     verdicts
 }
 
@@ -384,15 +384,16 @@ impl Checks<'_> {
 
     fn transfer_once(&self) -> CheckedTransfer {
         let mut transfer = Transfer { before: self.leader(), ..Transfer::default() };
-        let only = self.roster.sole_proposer();
-        let marks = match only {
+        let sole_proposer = self.roster.sole_proposer();
+        let marks = match sole_proposer {
             None => self.marks(&self.proposers()),
             // With only one proposer, leadership cannot be transferred. Set no starting positions,
             // so that the check searches all recorded events for that proposer's earlier election.
             Some(_) => BTreeMap::new(),
         };
+
         if let Some(before) = transfer.before.clone() {
-            transfer.refused = only.is_none().then(|| self.blocker(&before)).flatten();
+            transfer.refused = if sole_proposer.is_none() { self.blocker(&before) } else { None };
             if let Some(why) = &transfer.refused {
                 let waited = no_leader(self.roster, &transfer);
                 let mut findings = Findings::default();
@@ -401,18 +402,21 @@ impl Checks<'_> {
                 return CheckedTransfer { waited, elected, is_new: false, is_conclusive: true };
             }
             // A sole proposer cannot resign, so send it a harmless query instead.
-            let command = match only {
+            let command = match sole_proposer {
                 None => format!("paxos leader resign --timeout {}s", REQUEST_TIMEOUT.as_secs()),
                 Some(_) => "paxos leader".to_owned(),
             };
             let request = Ask::of(&before, command);
             let limit = REQUEST_TIMEOUT + ROUND_TRIP;
             let done = self.nodes.ask_meanwhile(&request, &self.streams(&before), limit);
-            (transfer.requests, transfer.unreached) = (done.requests, done.unreached);
-            if only.is_none() {
-                (transfer.resigned, transfer.span) = (Some(done.asked), done.span);
+            transfer.requests = done.requests;
+            transfer.unreached = done.unreached;
+            if sole_proposer.is_none() {
+                transfer.resigned = Some(done.asked);
+                transfer.span = done.span;
             }
         }
+
         let mut elected = election(self.roster, &Campaigns::default());
         self.settle(self.pace.settle, || {
             let campaigns = self.campaigns(transfer.before.clone(), &marks);
@@ -518,6 +522,7 @@ impl Checks<'_> {
         };
         let Some(leader) = probe.leader.clone() else { return self.evaluate(&probe) };
         let key = self.key("probe", &leader);
+
         // The checks need all events of a slot, but read only those after the recorder positions in
         // `marks`. They would thus miss some events of slots that are already in flight. Make an
         // extra write to get past those slots, and examine only the slots after it.
@@ -530,6 +535,7 @@ impl Checks<'_> {
         if !probe.write.done() {
             return self.evaluate(&probe);
         }
+
         // Determine the range of slots only once. If each poll extended the range to include other
         // clients' new writes, even a healthy learner might always appear to be behind.
         self.settle(self.pace.settle, || {
@@ -537,6 +543,7 @@ impl Checks<'_> {
             probe.slots = slots.filter(|(first, last)| first <= last);
             probe.slots.is_some()
         });
+
         let mut voters = self.roster.having("acceptor");
         if !voters.contains(&&*leader) {
             voters.push(&leader);
@@ -587,15 +594,15 @@ impl Checks<'_> {
     fn clean_up(&self) {
         let names = self.proposers();
         let statuses = self.statuses(&names);
-        let able = statuses.iter().find(|(_, status)| status.is_ok()).map(|(name, _)| name);
-        let Some(node) = leader(&statuses).or_else(|| able.cloned()) else { return };
+        let responsive = statuses.iter().find(|(_, status)| status.is_ok()).map(|(name, _)| name);
+        let Some(node) = leader(&statuses).or_else(|| responsive.cloned()) else { return };
         let keys = self.keys.borrow();
         let timeout = REQUEST_TIMEOUT.as_secs();
         let delete =
             |key: &String| Ask::of(&node, format!("paxos delete {key} --timeout {timeout}s"));
         let requests: Vec<Ask> = keys.iter().map(delete).collect();
         for requests in requests.chunks(DELETES_AT_ONCE) {
-            let _best_effort = self.nodes.ask(requests, REQUEST_TIMEOUT + ROUND_TRIP);
+            let _ = self.nodes.ask(requests, REQUEST_TIMEOUT + ROUND_TRIP);
         }
     }
 }

@@ -87,10 +87,11 @@ async fn try_lock(endpoint: &NodeEndpoint) -> Attempt {
 impl Drop for RunLock<'_> {
     fn drop(&mut self) {
         let RunLock(client, CommandStream { input, output }) = self;
+        // Errors are ignored, because the lock expires anyway.
         let release = async {
-            let _expires_anyway = input.end().await;
+            let _ = input.end().await;
             while !matches!(output.next().await, ChannelEvent::Exit(_) | ChannelEvent::Closed(_)) {}
         };
-        let _expires_anyway = client.run(async { timeout(QUERY_TIMEOUT, release).await });
+        let _ = client.run(async { timeout(QUERY_TIMEOUT, release).await });
     }
 }

@@ -113,7 +113,7 @@ impl SshNodes {
             .map_err(|error| error.to_string())
     }
 
-    async fn one(&self, request: &Ask, limit: Duration) -> NodeCommand {
+    async fn run_command(&self, request: &Ask, limit: Duration) -> NodeCommand {
         let begun = Instant::now();
         let limit = self.timeout_for(&request.node, limit);
         let response = match self.endpoint(&request.node) {
@@ -142,7 +142,8 @@ impl SshNodes {
 
 impl Nodes for SshNodes {
     fn ask(&self, requests: &[Ask], limit: Duration) -> Vec<NodeCommand> {
-        let result = futures::future::join_all(requests.iter().map(|ask| self.one(ask, limit)));
+        let result =
+            futures::future::join_all(requests.iter().map(|ask| self.run_command(ask, limit)));
         self.node_client.run(result)
     }
 
@@ -160,14 +161,15 @@ impl Nodes for SshNodes {
         let (stage, stages) = watch::channel(CommandStage::Flow);
         let (began, mut beginnings) = mpsc::channel(streams.len().max(1));
         let (burst_sent, mut bursts) = mpsc::channel(streams.len().max(1));
+
         let flow = |stream: &Stream| {
             let endpoint = self.endpoint(&stream.node);
             let node = stream.node.clone();
             let key = stream.key.clone();
-            let begin = self.timeout_for(&node, START_TIMEOUT);
+            let connect_timeout = self.timeout_for(&node, START_TIMEOUT);
             let flow = Flow {
                 begun,
-                begin,
+                connect_timeout,
                 limit,
                 stages: stages.clone(),
                 sent: RefCell::default(),
@@ -186,23 +188,26 @@ impl Nodes for SshNodes {
         };
         let flows = futures::future::join_all(streams.iter().map(flow));
         drop((began, burst_sent));
+
         let command = async {
             let stream = self.open(&request.node, limit).await;
             // Wait until every stream has received its first response. A stream signals this by
             // dropping its sender, so `recv` returns `None` once all have done so. The `bursts`
-            // channel below works in the same way.
-            let all = async { while beginnings.recv().await.is_some() {} };
-            let _without_the_others = timeout(START_TIMEOUT, all).await;
+            // channel below works in the same way. After a timeout, continue without the slow
+            // streams.
+            let all_began = async { while beginnings.recv().await.is_some() {} };
+            let _ = timeout(START_TIMEOUT, all_began).await;
             // Sending fails only if all streams have already ended.
-            let _all_broke = stage.send(CommandStage::Burst);
-            let all = async { while bursts.recv().await.is_some() {} };
-            let _without_the_others = timeout(BURST_TIMEOUT, all).await;
+            let _ = stage.send(CommandStage::Burst);
+            let all_bursts_sent = async { while bursts.recv().await.is_some() {} };
+            let _ = timeout(BURST_TIMEOUT, all_bursts_sent).await;
             let from = begun.elapsed();
             let result = run_on_stream(stream, request, limit).await;
             let span = (from, begun.elapsed());
-            let _all_broke = stage.send(CommandStage::Over);
+            let _ = stage.send(CommandStage::Over);
             (result, span)
         };
+
         let (flows, (result, span)) =
             self.node_client.run(async { futures::future::join(flows, command).await });
         let mut results = ResultsUnderLoad { asked: result, span, ..ResultsUnderLoad::default() };
@@ -231,7 +236,7 @@ async fn run_on_stream(
         let CommandStream { mut input, mut output } = stream?;
         let args = request.command.strip_prefix("paxos ").unwrap_or(&request.command);
         // Ignore write errors, because reading the output gives a more useful error.
-        let _gone = input.send(format!("@0 {args}\n").into_bytes().into()).await;
+        let _ = input.send(format!("@0 {args}\n").into_bytes().into()).await;
         let mut response = Vec::new();
         loop {
             match output.next().await {
@@ -285,8 +290,7 @@ enum CommandStage {
 struct Flow {
     /// The instant from which all request times are measured.
     begun: Instant,
-    /// The timeout for connecting to the node.
-    begin: Duration,
+    connect_timeout: Duration,
     /// The timeout for each request.
     limit: Duration,
     stages: watch::Receiver<CommandStage>,
@@ -324,7 +328,8 @@ impl Flow {
     ) -> Result<Vec<Timed>, String> {
         let millis = self.limit.as_millis();
         let command = format!("paxos batch --window {WINDOW} --timeout {millis}ms");
-        let stream = endpoint.ask(command.as_bytes(), endpoint.with_start_time(self.begin)).await;
+        let stream =
+            endpoint.ask(command.as_bytes(), endpoint.with_start_time(self.connect_timeout)).await;
         let CommandStream { mut input, mut output } = stream.map_err(|error| error.to_string())?;
         let ((), why) =
             futures::join!(self.send(&mut input, key, burst_sent), self.read(&mut output, began));
@@ -367,22 +372,21 @@ impl Flow {
             }
         }
         // Ignore write errors, because reading the output gives a more useful error.
-        let _gone = input.end().await;
+        let _ = input.end().await;
     }
 
     /// Waits until fewer than `IN_FLIGHT_MAX` requests are in flight, and returns the current
-    /// stage. Returns at once for a request of the burst and for the final request. `more` is true
-    /// while part of the burst is still unsent.
-    async fn wait_to_send(&self, more: bool) -> CommandStage {
+    /// stage. Returns at once for a request of the burst and for the final request.
+    async fn wait_to_send(&self, is_burst_unfinished: bool) -> CommandStage {
         let mut stages = self.stages.clone();
         loop {
             let stage = *stages.borrow_and_update();
-            let wanted = match stage {
+            let is_urgent = match stage {
                 CommandStage::Flow => false,
-                CommandStage::Burst => more,
+                CommandStage::Burst => is_burst_unfinished,
                 CommandStage::Over => true,
             };
-            if wanted || self.open.get() < IN_FLIGHT_MAX {
+            if is_urgent || self.open.get() < IN_FLIGHT_MAX {
                 return stage;
             }
             tokio::select! {

@@ -212,17 +212,17 @@ impl Probe {
 
     /// Returns two lists of the node's events: its phase-1 and leadership events, and all events
     /// since just before the test write.
-    fn both(
+    fn history_and_recent(
         &self,
         node: &str,
         findings: &mut Findings,
     ) -> Option<(&[ProtocolEvent], Vec<ProtocolEvent>)> {
-        let whole = match self.history.get(node) {
+        let history = match self.history.get(node) {
             Some(Ok(events)) => Ok(events.as_slice()),
             Some(Err(error)) => Err(error.as_str()),
             None => Err("it was not queried"),
         };
-        Some((findings.read(node, whole)?, findings.read(node, self.since(node))?))
+        Some((findings.read(node, history)?, findings.read(node, self.since(node))?))
     }
 
     /// Returns the leader and the test write's slot range. Records a failure and returns `None` if
@@ -256,12 +256,12 @@ impl RecordedMessage<'_> {
     fn missing(&self, about: impl Fn(&ProtocolEvent) -> bool) -> Option<String> {
         let (from, sent) = self.from;
         let (to, received) = self.to;
-        let this = self.what;
+        let kind = self.what;
         let what = self.what.word();
         let seen = |events: &[ProtocolEvent], direction, peer: &str| {
             events
                 .iter()
-                .any(|event| is(event, direction, this) && with(event, peer) && about(event))
+                .any(|event| is(event, direction, kind) && with(event, peer) && about(event))
         };
         match (seen(sent, Direction::Sent, to), seen(received, Direction::Received, from)) {
             (true, true) => None,
@@ -278,10 +278,12 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
     let Some((leader, (first, last))) = probe.basis(roster, &mut findings) else {
         return findings.verdict(Check::ProposerAcceptor);
     };
-    let Some((whole, since)) = probe.both(leader, &mut findings) else {
+    let Some((leader_history, leader_recent)) = probe.history_and_recent(leader, &mut findings)
+    else {
         return findings.verdict(Check::ProposerAcceptor);
     };
-    let ballot = whole.iter().rev().find(|event| is(event, Direction::Local, What::Leads));
+
+    let ballot = leader_history.iter().rev().find(|event| is(event, Direction::Local, What::Leads));
     let ballot = ballot.and_then(|event| event.ballot);
     match (ballot, probe.elected) {
         (Some(_), _) => {}
@@ -292,11 +294,14 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
             "phase 1: not seen, because the election of {leader} is older than its recorded events"
         )),
     }
+
     for name in roster.having("acceptor") {
-        let Some((all, new)) = probe.both(name, &mut findings) else { continue };
+        let Some((history, recent)) = probe.history_and_recent(name, &mut findings) else {
+            continue;
+        };
         if let Some(JsonId(ballot)) = ballot {
             let kinds = (What::Prepare, What::Promise);
-            let missing = phase((leader, whole), (name, all), kinds, |event| {
+            let missing = phase((leader, leader_history), (name, history), kinds, |event| {
                 event.ballot == Some(JsonId(ballot))
             });
             if missing.is_empty() {
@@ -311,11 +316,12 @@ pub fn proposer_acceptor(roster: &Membership, probe: &Probe) -> Verdict {
                 ));
             }
         }
+
         let touches = |event: &ProtocolEvent| {
             event.first.is_some_and(|from| from <= last) && event.last.is_some_and(|to| first <= to)
         };
-        let missing =
-            phase((leader, &since), (name, &new), (What::Accept, What::Accepted), touches);
+        let kinds = (What::Accept, What::Accepted);
+        let missing = phase((leader, &leader_recent), (name, &recent), kinds, touches);
         if missing.is_empty() {
             findings.saw(format!("{name}: Accept and Accepted, slots {first}..{last}"))
         } else {

@@ -380,13 +380,13 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
     };
     for (node, states) in &watch.states {
         // Whether a sample is an error, or contradicts that `leader` is the leader.
-        let unlike = |state: &&Result<(String, Option<String>), String>| match state {
+        let disagrees = |state: &&StateAndLeader| match state {
             Ok((state, led_by)) => {
                 (state == "leader") != (node == leader) || led_by.as_ref() != Some(leader)
             }
             Err(_) => true,
         };
-        match states.iter().find(unlike) {
+        match states.iter().find(disagrees) {
             None if node == leader => {
                 findings
                     .saw(format!("{node}: reports itself as the leader, {} times", states.len()));
@@ -407,6 +407,7 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
             Some(Err(error)) => findings.saw(format!("{node}: state unknown: {error}")),
         }
     }
+
     for (node, counts) in &watch.elections {
         let known: Vec<u64> = counts.iter().flatten().copied().collect();
         let error = counts.iter().find_map(|count| count.as_ref().err());
@@ -429,6 +430,7 @@ pub(super) fn leader_knows(roster: &Membership, watch: &LeaderWatch) -> Verdict 
             None => {}
         }
     }
+
     let failed: Vec<&NodeCommand> = watch.writes.iter().filter(|write| !write.done()).collect();
     failed.iter().take(FAILED_SHOWN).for_each(|write| findings.wrong(write.failure()));
     let done = watch.writes.len() - failed.len();

@@ -46,7 +46,7 @@ static FILE_BYTES_MAX: AtomicU64 = AtomicU64::new(u64::MAX);
 pub(crate) fn rotate(path: &Path, bytes_max: u64) {
     set_file_bytes_max(bytes_max);
     if let Some(file) = LogFile::at(path) {
-        let _set_before = FILE.set(Mutex::new(file));
+        let _ = FILE.set(Mutex::new(file));
     }
 }
 
@@ -93,7 +93,7 @@ impl LogLines {
         // If the queue is full, the flush marker cannot be added. Return without waiting, because
         // writing a full queue would take too long anyway.
         if self.queue.try_send(Item::Flush(written)).is_ok() {
-            let _too_slow = done.recv_timeout(limit);
+            let _ = done.recv_timeout(limit);
         }
     }
 }
@@ -121,16 +121,17 @@ fn write_all(items: &Receiver<Item>, dropped: &AtomicU64, mut to: impl Write) {
             Err(RecvTimeoutError::Timeout) => rotate_if_needed(0),
             Ok(Item::Line(line)) => {
                 rotate_if_needed(line.len());
-                let _closed = to.write_all(&line);
+                let _ = to.write_all(&line);
             }
             Ok(Item::Flush(written)) => {
-                let _given_up = written.try_send(());
+                // The caller of `flush` may have stopped waiting.
+                let _ = written.try_send(());
             }
         }
         match dropped.swap(0, Ordering::Relaxed) {
             0 => {}
             lines => {
-                let _closed = writeln!(to, "{lines} log lines were dropped: the log is too slow");
+                let _ = writeln!(to, "{lines} log lines were dropped: the log is too slow");
             }
         }
     }

@@ -80,7 +80,7 @@ impl LogFilter {
         let filter = parse_filter(filter)?;
         // The error can be ignored. Reloading fails only if the global `tracing` subscriber has
         // been dropped, which does not happen before the process exits.
-        let _process_ends = (self.0)(filter);
+        let _ = (self.0)(filter);
         Ok(())
     }
 }

@@ -42,7 +42,8 @@ impl ConfigMetrics {
         if is_successful {
             self.timestamp_seconds.set(now());
         }
-        let result = RESULTS[usize::from(is_successful)];
+        let [failure, success] = RESULTS;
+        let result = if is_successful { success } else { failure };
         self.reloads.get_or_create_owned(&ResultLabels { result }).inc();
     }
 

@@ -59,8 +59,8 @@ pub fn read_end(files: impl Iterator<Item = File>, bytes_max: u64) -> io::Result
         first_end.get_or_insert(start + older.len() as u64);
         // The read probably began in the middle of a line, so drop that line.
         if start > 0 {
-            let part = older.iter().position(|byte| *byte == b'\n');
-            older.drain(..part.map_or(older.len(), |at| at + 1));
+            let newline = older.iter().position(|byte| *byte == b'\n');
+            older.drain(..newline.map_or(older.len(), |at| at + 1));
         }
         older.append(&mut text);
         text = older;
@@ -98,7 +98,8 @@ impl LogFile {
     pub fn reopen_if_moved(&mut self) {
         let both = self.path.metadata().ok().zip(self.file.metadata().ok());
         if !both.is_some_and(|(named, open)| is_same(&named, &open)) {
-            let _tried_again_later = self.reopen();
+            // The next call tries again.
+            let _ = self.reopen();
         }
     }
 
@@ -111,7 +112,7 @@ impl LogFile {
         if length > 0 && length + bytes > bytes_max && self.rotate().is_err() {
             // Rotation failed, so empty the file. Losing old log lines is better than filling the
             // node's data disk.
-            let _nowhere_to_report = self.file.set_len(0);
+            let _ = self.file.set_len(0);
         }
     }
 

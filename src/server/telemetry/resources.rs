@@ -63,7 +63,8 @@ impl Resource {
 /// the start.
 pub fn register(registry: &mut Registry, is_sidecar: bool) {
     for (name, of_node, of_sidecar) in ALL {
-        if *(if is_sidecar { of_sidecar } else { of_node }) {
+        let applies = if is_sidecar { *of_sidecar } else { *of_node };
+        if applies {
             FULL.get_or_create_owned(&[("pool", name)]);
         }
     }

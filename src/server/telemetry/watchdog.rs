@@ -325,6 +325,7 @@ impl Watchdog {
             state.awake_since = now;
             changes.push(StallEvent::Paused(slept));
         }
+
         // A stall is over once the loop is idle or has started another iteration.
         state.stalled.retain_mut(|stalled| {
             let (since, work) = stalled.looped.iteration();
@@ -336,6 +337,7 @@ impl Watchdog {
             changes.push(StallEvent::Recovered { name, stood: now.saturating_sub(stalled.since) });
             false
         });
+
         let WatchdogState { loops, stalled, awake_since, .. } = &mut *state;
         // Find the loops that have stalled since the last check.
         for looped in loops {
@@ -356,6 +358,8 @@ impl Watchdog {
             self.shared.metrics.stalls(&looped.watched.name).inc();
             stalled.push(found);
         }
+
+        // Report each long stall again every `STUCK_LONG`.
         for stalled in &mut *stalled {
             let stall = stalled.stall(now);
             if stall.lasts >= stalled.last_logged + STUCK_LONG {
@@ -419,13 +423,14 @@ pub struct Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        *self.stop.0.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        self.stop.1.notify_all();
+        let (stopping, changed) = &*self.stop;
+        *stopping.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        changed.notify_all();
         if let Some(thread) = self.thread.take() {
             // The join is quick, because the thread writes at most one more log line before it
             // exits. Ignore the result: if the thread panicked, the panic has already been
             // reported.
-            let _ended = thread.join();
+            let _ = thread.join();
         }
     }
 }

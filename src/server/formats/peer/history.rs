@@ -36,7 +36,7 @@ pub enum HistoryMessage {
         slots: ComparedSlots,
         /// The digest of their entries, or 0 if there are none.
         digest: u32,
-        /// Set if the sender has stopped, because it differs from the majority at this slot.
+        /// Set if the sender has stopped, because its log differs from the majority's at this slot.
         stopped_at: Option<Slot>,
     },
 }

@@ -9,7 +9,8 @@ use std::time::Duration;
 
 const WHAT: &str = "message about sites";
 
-/// The format versions. `Distances` and `Placed` have the second, and all other messages the first.
+/// The format versions. `Distances` and `Placed` use `EXTENDED_VERSION`, and the other messages use
+/// `VERSION`.
 const VERSION: u8 = 1;
 const EXTENDED_VERSION: u8 = 2;
 
@@ -161,7 +162,8 @@ pub(super) fn encode_sites(message: &SiteMessage, out: &mut Vec<u8>) {
             encode(VERSION, RELAYED, &(origin.0, wire_distances(it)), out);
         }
         SiteMessage::Placed(it) => {
-            // A reason is encoded as its kind, the previous leader, and the two latencies.
+            // A reason is encoded as its kind, the previous leader, and the two latencies, with 0
+            // for the fields that it lacks. The basis comes last in the message.
             let (reason, basis) = match it.reason {
                 Reason::Operator => ((0_u8, 0, 0, 0), 0),
                 Reason::Zone { from } => ((1, from.0, 0, 0), 0),
@@ -189,12 +191,12 @@ pub(crate) fn decode_sites(input: &[u8]) -> Result<SiteMessage, DecodeError> {
             SiteMessage::Relayed(NodeId(origin), checked_distances(distances)?)
         }
         PLACED => {
-            let ((ballot, (reason, from, before, after), age_seconds), basis) =
+            let ((ballot, (reason_kind, from, before, after), age_seconds), basis) =
                 decode::<((WireBallot, (u8, u64, u32, u32), u32), u8)>(WHAT, fields)?;
             let from = NodeId(from);
             let before = time(before);
             let after = time(after);
-            let reason = match (reason, basis) {
+            let reason = match (reason_kind, basis) {
                 (0, 0) => Reason::Operator,
                 (1, 0) => Reason::Zone { from },
                 (2, 0) => Reason::Latency { from, before, after, basis: Basis::Estimated },

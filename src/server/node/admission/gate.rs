@@ -131,7 +131,9 @@ impl Gate {
         let mut is_release = request.is_release();
         let connection = caller.connection();
         request.parts(&mut |part| {
-            if let (Part::Writes(KeyRange::Key(key)), true) = (part, is_release) {
+            if let Part::Writes(KeyRange::Key(key)) = part
+                && is_release
+            {
                 let earlier = self.held.range((connection, 0)..=(connection, u64::MAX));
                 let mut earlier = earlier.filter_map(|(_, held)| held.write.operation.properties());
                 is_release = store

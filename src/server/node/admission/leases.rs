@@ -77,7 +77,9 @@ pub(super) fn new_leases(request: &Request, store: Option<&Store<MemoryEngine>>)
         Part::Adds(key, _) => last_key = Some(key),
         Part::Grants(_) => {
             let renews = store.zip(last_key.take()).is_some_and(|(it, key)| it.has_own_lease(key));
-            count += u64::from(!renews);
+            if !renews {
+                count += 1;
+            }
         }
         _ => {}
     });
@@ -112,10 +114,10 @@ impl Admission {
         fullest: FullestStore,
         store: Option<&Store<MemoryEngine>>,
     ) -> Result<(), RequestError> {
-        let Some(earlier) = new_leases(request, store).checked_sub(1) else { return Ok(()) };
+        let Some(earlier_leases) = new_leases(request, store).checked_sub(1) else { return Ok(()) };
         // A request may create several leases. It is enough to check the last one, with the memory
         // of the others counted as already used.
-        let earlier = earlier * (LEASE_MEMORY + holders::memory_of(client));
+        let earlier_bytes = earlier_leases * (LEASE_MEMORY + holders::memory_of(client));
         let tenant = client.tenant();
         let memory = (fullest.bytes, fullest.bytes_max);
         let usage =
@@ -123,11 +125,11 @@ impl Admission {
         // Returns who would be over the limit, if anyone: the tenant, or its certificate as a
         // whole.
         let over_limit = |pending: u64| {
-            if exceeds(usage.own, earlier + pending, TENANT_FACTOR, memory) {
+            if exceeds(usage.own, earlier_bytes + pending, TENANT_FACTOR, memory) {
                 return Some(tenant.clone());
             }
             let is_over =
-                exceeds(usage.of_certificate, earlier + pending, CERTIFICATE_FACTOR, memory)
+                exceeds(usage.of_certificate, earlier_bytes + pending, CERTIFICATE_FACTOR, memory)
                     && !self.lock_fits(request, client, growth + 2 * pending, fullest, store);
             is_over.then(|| Tenant::named(&tenant.certificate))
         };

@@ -210,7 +210,9 @@ fn growth(request: &Request, client: &Requester, store: Option<&Store<MemoryEngi
         Part::Grants(_) => {
             let has_note = !request.note().is_empty() || last_key.and_then(lock_of).is_some();
             bytes += LEASE_MEMORY + holders::memory_of(client) + attached(last_key.take());
-            bytes += u64::from(has_note) * holders::NOTE_MEMORY;
+            if has_note {
+                bytes += holders::NOTE_MEMORY;
+            }
         }
         _ => {}
     });
@@ -228,25 +230,25 @@ fn is_nearly_full(bytes: u64, bytes_max: u64) -> bool {
 }
 
 /// Returns whether the state has changed enough since the last report to send a new one at once.
-fn differs(reported: &MemberSpace, now: &MemberSpace) -> bool {
-    let moved = reported.store_bytes.abs_diff(now.store_bytes);
-    let has_moved = moved > now.store_bytes_max / REPORT_STEPS;
+fn differs(reported: &MemberSpace, current: &MemberSpace) -> bool {
+    let moved = reported.store_bytes.abs_diff(current.store_bytes);
+    let has_moved = moved > current.store_bytes_max / REPORT_STEPS;
     has_moved
-        || (reported.has_disk, reported.store_bytes_max) != (now.has_disk, now.store_bytes_max)
+        || (reported.has_disk, reported.store_bytes_max)
+            != (current.has_disk, current.store_bytes_max)
 }
 
 impl Admission {
     /// Creates the state with no limit set.
     pub(crate) fn new() -> Admission {
-        let (ledger, pressure_limit, quotas) = Default::default();
         Admission {
             limit: None,
             loaded_bytes: 0,
             has_disk: true,
             reported: None,
-            ledger,
-            pressure_limit,
-            quotas,
+            ledger: Ledger::default(),
+            pressure_limit: None,
+            quotas: Quotas::default(),
         }
     }
 
@@ -293,6 +295,7 @@ impl Admission {
         self.has_disk = has_disk;
         self.tick_tenants(node, &network.peers);
         let (store_bytes, store_bytes_max) = self.store(node).unwrap_or_default();
+
         let space = MemberSpace { store_bytes, store_bytes_max, has_disk };
         let now = node.now();
         let is_due = self.reported.is_none_or(|(reported, when)| {
@@ -336,6 +339,7 @@ impl Admission {
                 Err(_) if is_retry() => return Ok(0),
                 checked => checked.map_err(|(cause, error)| record(caller, cause, error))?,
             };
+
         let Some(store) = store else { return Ok(growth) };
         if write.request_id.is_some()
             && let Some(fullest) = self.fullest(node, peers)
@@ -359,6 +363,7 @@ impl Admission {
                 }
             }
         }
+
         if self.quotas.cover(request) && !is_retry() {
             self.quotas.check(request, caller, store)?;
         }
@@ -375,8 +380,9 @@ impl Admission {
         node: &Node<impl World>,
         peers: &PeerTable,
     ) -> Result<u64, (Resource, RequestError)> {
-        let whole = growth(request, client, None);
-        if whole == 0 {
+        // Begin with an upper bound, which assumes that every key is new.
+        let growth_max = growth(request, client, None);
+        if growth_max == 0 {
             return Ok(0);
         }
         let refused = |shortage: Shortage| {
@@ -386,21 +392,23 @@ impl Admission {
             let next = format!("{next}{}", leases.unwrap_or_default());
             Err(RequestError::no_space(&what, &next))
         };
+
         if let Some(disks) = self.nearly_full_disks(node, peers) {
             return refused(Shortage::Disks(disks)).map_err(|error| (Resource::Store, error));
         }
-        let Some(fullest) = self.fullest(node, peers) else { return Ok(whole) };
+        let Some(fullest) = self.fullest(node, peers) else { return Ok(growth_max) };
         let free = fullest.free();
-        if whole + pending + fullest.bytes_max / AMPLE_DIVISOR <= free {
+        if growth_max + pending + fullest.bytes_max / AMPLE_DIVISOR <= free {
             // The common case, which needs no lookup in the store.
-            return Ok(whole);
+            return Ok(growth_max);
         }
         let store = node.applied.store();
-        self.check_leases((request, client), (whole, pending), fullest, store)
+        self.check_leases((request, client), (growth_max, pending), fullest, store)
             .map_err(|error| (Resource::Leases, error))?;
-        if whole + pending <= free {
-            return Ok(whole);
+        if growth_max + pending <= free {
+            return Ok(growth_max);
         }
+
         // Space is tight, so compute the growth again, this time allowing for the keys that exist.
         let checked = match growth(request, client, store) {
             0 => Ok(0),
@@ -523,9 +531,9 @@ impl Admission {
         let others = others.map(|(id, MemberSpace { store_bytes, store_bytes_max, .. })| {
             // Take the limit from the peer's report. Take the size from the local store if this
             // node has one, because all stores hold the same data and the report may be outdated.
-            let own = node.applied.store();
+            let store = node.applied.store();
             let bytes =
-                own.map_or(store_bytes, |own| IdBudget::new(own, store_bytes_max).counted());
+                store.map_or(store_bytes, |store| IdBudget::new(store, store_bytes_max).counted());
             FullestStore { id, bytes, bytes_max: store_bytes_max }
         });
         own.into_iter().chain(others).min_by_key(FullestStore::free)

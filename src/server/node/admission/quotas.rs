@@ -135,18 +135,22 @@ impl Quotas {
         // is the part of `all` that pending writes to the same keys have not already reserved.
         let mut added: BTreeMap<usize, (u64, u64)> = BTreeMap::new();
         for (key, size) in self.sizes(request) {
-            let has = stored(store, key);
-            if size <= has {
+            let stored_size = stored(store, key);
+            if size <= stored_size {
                 continue;
             }
-            let counted =
-                self.reservations.get(key).map_or(has, |reservation| reservation.bytes.max(has));
-            for at in self.prefixes.covering(key) {
-                let (all, new) = added.entry(at).or_default();
-                (*all, *new) = (*all + size - has, *new + size.saturating_sub(counted));
+            let counted = self
+                .reservations
+                .get(key)
+                .map_or(stored_size, |reservation| reservation.bytes.max(stored_size));
+            for index in self.prefixes.covering(key) {
+                let (all, new) = added.entry(index).or_default();
+                *all += size - stored_size;
+                *new += size.saturating_sub(counted);
             }
         }
-        let checked = added.iter().try_for_each(|(at, bytes)| self.check_quota(*at, *bytes, store));
+        let checked =
+            added.iter().try_for_each(|(index, bytes)| self.check_quota(*index, *bytes, store));
         checked.inspect_err(|_| caller.activity().refused(Resource::Quota))
     }
 
@@ -160,28 +164,33 @@ impl Quotas {
             return;
         }
         for (key, size) in self.sizes(request) {
-            let it = self.reservations.entry(key.to_vec()).or_default();
-            if it.writes > 0 {
-                self.prefixes.covering(key).for_each(|at| self.quotas[at].remove(it));
+            let reservation = self.reservations.entry(key.to_vec()).or_default();
+            if reservation.writes > 0 {
+                self.prefixes.covering(key).for_each(|at| self.quotas[at].remove(reservation));
             }
-            *it = KeyReservation {
-                bytes: it.bytes.max(size),
-                writes: it.writes + 1,
-                until: it.until.max(deadline),
+            *reservation = KeyReservation {
+                bytes: reservation.bytes.max(size),
+                writes: reservation.writes + 1,
+                until: reservation.until.max(deadline),
             };
-            self.prefixes.covering(key).for_each(|at| self.quotas[at].add(it));
+            self.prefixes.covering(key).for_each(|at| self.quotas[at].add(reservation));
         }
     }
 
     /// Returns the bytes under a prefix that count both in a reservation and in the store's total.
     fn counted_twice(&self, prefix: &[u8], store: &Store<MemoryEngine>) -> u64 {
-        let under =
-            self.reservations.range(prefix.to_vec()..).take_while(|it| it.0.starts_with(prefix));
+        let under = self
+            .reservations
+            .range(prefix.to_vec()..)
+            .take_while(|(key, _)| key.starts_with(prefix));
         under.take(COMPARED_MAX).map(|(key, it)| it.bytes.min(stored(store, key))).sum()
     }
 
     /// Checks added bytes against the quota at index `at`. The error does not reveal the current
     /// total, because the client may lack permission for some keys under the prefix.
+    ///
+    /// `all` is the number of bytes that the request adds, and `new` is the part of it that pending
+    /// writes have not already reserved.
     fn check_quota(
         &self,
         at: usize,

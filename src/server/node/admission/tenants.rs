@@ -41,7 +41,10 @@ fn contender(request: &Request) -> Option<&[u8]> {
     let mut key = None;
     let mut lease = None;
     request.parts(&mut |part| match part {
-        Part::Adds(it, _) => (added, key) = (added + 1, Some(it)),
+        Part::Adds(added_key, _) => {
+            added += 1;
+            key = Some(added_key);
+        }
         Part::UsesLease(id) => lease = Some(id),
         _ => {}
     });
@@ -68,11 +71,11 @@ impl Admission {
             return;
         };
         self.ledger.sweep(store);
-        let pressed = self.fullest(node, peers).filter(|it| {
+        let under_pressure = self.fullest(node, peers).filter(|it| {
             is_nearly_full(it.bytes, it.bytes_max)
                 || IdBudget::new(store, it.bytes_max).has_many_outcomes()
         });
-        self.pressure_limit = pressed.map(|it| it.bytes_max);
+        self.pressure_limit = under_pressure.map(|it| it.bytes_max);
     }
 
     /// Returns whether [`Admission::applied`] must be called for this command. This check is cheap,
@@ -95,12 +98,13 @@ impl Admission {
         self.quotas.release(request);
         let now = store.time().0;
         let budget = self.pressure_limit.map(|limit| (IdBudget::new(store, limit), limit));
+
         // A request id is either a sequence number in the client's own session, for which the store
         // keeps an outcome, or an ordinary id. Sequence number 0 only opens the session.
         if let Some(id) = &command.request_id {
             match ClientSequence::of(id, store.cluster_version()).filter(|it| it.sequence > 0) {
                 Some(numbers)
-                    if budget.as_ref().is_some_and(|(it, _)| it.has_many_outcomes())
+                    if budget.as_ref().is_some_and(|(ids, _)| ids.has_many_outcomes())
                         && store.was_used(id) =>
                 {
                     self.ledger.record_outcome(command.tenant(), numbers, now);
@@ -111,11 +115,13 @@ impl Admission {
                 _ => {}
             }
         }
+
+        // Record what a lock request has taken from the lock reserve.
         let Some(client) = &command.requester else { return };
-        let uses_reserve = budget.is_some_and(|(it, limit)| {
-            it.counted() > limit
+        let uses_reserve = budget.is_some_and(|(ids, limit)| {
+            ids.counted() > limit
                 || (matches!(request, Request::GrantLease { .. } | Request::Contend { .. })
-                    && is_certificate_at_limit(client, store, (it.counted(), limit)))
+                    && is_certificate_at_limit(client, store, (ids.counted(), limit)))
         });
         if uses_reserve && is_for_lock(request) {
             let mut bytes = growth(request, client, None);
@@ -125,9 +131,9 @@ impl Admission {
                 let grant =
                     Request::GrantLease { id: None, ttl_seconds: *ttl_seconds, note: note.clone() };
                 let row = LockRow::Lease(contender.lease());
-                let of_lease = growth(&grant, client, None);
-                self.ledger.record_lock(client.tenant(), row, of_lease, now);
-                bytes = bytes.saturating_sub(of_lease);
+                let lease_bytes = growth(&grant, client, None);
+                self.ledger.record_lock(client.tenant(), row, lease_bytes, now);
+                bytes = bytes.saturating_sub(lease_bytes);
             }
             // Charge the key to the reserve if it is new, or has grown since it was last charged.
             // `lock_fits` refuses a put to an existing key, so a key can grow only in a race: two

@@ -90,8 +90,10 @@ pub struct Driver<L, P, W> {
     snapshots: NodeSnapshots,
     log: AcceptorLog<L>,
     doubts: rollback::Doubts,
+    /// Compares this node's chosen entries with those of its peers.
     histories: Histories,
     network: Network<P>,
+    /// Raises the cluster version until the cluster can serve requests, which wait in `held`.
     raise: Raise,
     held: HeldRequests,
     proposals: ProposalQueue,
@@ -107,6 +109,7 @@ pub struct Driver<L, P, W> {
     members: Members,
     removal: Removal,
     admission: Admission,
+    /// The writes that wait for a rate limit, or for a peer to check that they fit in the store.
     gate: Gate,
     autopilot: Autopilot,
     upkeep: UpkeepTimer,
@@ -119,6 +122,7 @@ pub struct Driver<L, P, W> {
     /// Measures the latency between nodes, from which `placement` selects the best leader.
     survey: Survey,
     placement: Placement,
+    /// Why leadership was transferred to the current leader.
     reasons: Reasons,
     queries: Queries,
     history_limit: u64,
@@ -387,7 +391,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     /// Refuses a client's read or write if this node never joined a cluster, has been removed, or
-    /// may not serve its history. Returns the event if it was not refused.
+    /// has chosen entries that conflict with other nodes' (see `rollback::comparison`). Returns the
+    /// event if it was not refused.
     fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
         match self.node.replica() {
             _ if self.histories.standing() != Standing::Serving => event.refuse(problems::refusal),
@@ -489,7 +494,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn tick(&mut self, now: Duration) {
         self.tick_rollback(now);
-        // A node with another history than the majority must leave its log and store as they are.
+        // A node whose chosen entries differ from the majority's must not change its log or store.
         let takes_part = !self.histories.has_stopped();
         let Some((replica, _)) = self.node.protocol() else { return };
         self.network.retime(replica, now);
@@ -504,15 +509,17 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             self.node.tick(backlogged.clone());
         }
         self.execute();
-        // `why` is the explanation that any request gets if it times out in this tick.
+
         let is_idle = self.pending() + self.transfers.depth().length == 0;
         self.tick_health();
         let own_cause = self.readiness.cause_of_delay();
+        // The explanation that any request gets if it times out in this tick.
         let why = match own_cause {
             _ if is_idle => String::new(),
             Some(cause) => cause.to_string(),
             None => self.node.timeout_reason(),
         };
+
         self.removal.update(&self.node);
         // Once this node has been removed from the cluster, it waits one election timeout before it
         // fails its pending requests. They usually complete in that time.
@@ -530,6 +537,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.transfers.expire(now, &why);
         self.downstreams.expire(now);
         self.traces.expire(now, &self.node);
+
         if !takes_part {
             return self.members.expire(now);
         }

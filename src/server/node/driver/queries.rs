@@ -28,7 +28,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let Driver { node, network, proposals, downstreams, .. } = self;
         network.peers.alive(from, now);
         if let StoreCall::Ask { token, patience: timeout, question: query } = call {
-            // Until the cluster has been raised, the query is dropped, and the peer resends it.
+            // Until the cluster version is high enough, drop the query. The peer will resend it.
             if node.applied.is_raised()
                 && let Some(job) = downstreams.start_query(from, token, timeout, query, node)
             {
@@ -45,7 +45,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if call.request.properties().writes() {
             return self.on_write(self.queries.write_of(call), now);
         }
-        // A node without a store forwards the query to a node that makes this check.
+        // Hold the query until the cluster version is high enough. A node without a store leaves
+        // that check to the peer to which it forwards the query.
         if self.node.applied.store().is_some() && self.held.must_hold(&self.node) {
             self.held.hold(HeldRequest::Query(Job::of(call)), now);
         } else {
@@ -129,15 +130,16 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let budget = self.history_budget();
         let now = self.node.time();
-        let of_budget =
+        let from_budget =
             |number: &dyn Fn(&HistoryBudget<'_>) -> u64| count(budget.as_ref().map_or(0, number));
-        metrics.history_bytes.set(of_budget(&|budget| budget.bytes()));
-        metrics.history_bytes_max.set(of_budget(&|budget| budget.bytes_max));
-        metrics.history_seconds.set(of_budget(&|budget| budget.age(now).as_secs()));
-        metrics.history_short.set(of_budget(&|budget| budget.is_short(now).into()));
-        let most = budget.as_ref().and_then(|budget| budget.crowded_by(self.history_keep, now));
-        if most.is_some() || metrics.history_crowded_by.load().is_some() {
-            metrics.history_crowded_by.store(most.map(|tenant| tenant.to_string().into()));
+        metrics.history_bytes.set(from_budget(&|budget| budget.bytes()));
+        metrics.history_bytes_max.set(from_budget(&|budget| budget.bytes_max));
+        metrics.history_seconds.set(from_budget(&|budget| budget.age(now).as_secs()));
+        metrics.history_short.set(from_budget(&|budget| budget.is_short(now).into()));
+        let top_writer =
+            budget.as_ref().and_then(|budget| budget.crowded_by(self.history_keep, now));
+        if top_writer.is_some() || metrics.history_crowded_by.load().is_some() {
+            metrics.history_crowded_by.store(top_writer.map(|tenant| tenant.to_string().into()));
         }
         let store = self.store();
         metrics.history_oldest_revision.set(count(store.map_or(0, |s| s.history().oldest())));

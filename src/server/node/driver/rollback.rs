@@ -21,9 +21,13 @@ use paxos_ssh_interface::wire::frame::HISTORIES_PROTOCOL;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The doubts about this node's log, as they must be recorded on disk.
+/// The reasons to suspect that this node's log was rolled back, and the progress of checking them.
+///
+/// If the log is a copy or the host has booted, the acceptor *waits*: it does not vote until it has
+/// checked its log with the other acceptors.
 #[derive(Default)]
 pub(super) struct Doubts {
+    /// The doubts that must be recorded on disk.
     published: watch::Sender<LogDoubts>,
     /// When a wait after a boot runs out, on the node's clock.
     boot_wait_end: Duration,
@@ -89,7 +93,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         if self.log.is_consistent_with(seen) || planted!(RollbackIgnored) {
             return;
         }
-        // Only an acceptor that has pledged again can have helped to start a second history.
+        // If the acceptor has promised or voted since its restart, it may have helped to choose
+        // conflicting entries. The two nodes then compare their histories before it is fenced.
         let is_postponed = self.log.has_pledged()
             && self.histories.postpone_fence(from, seen, &self.node, &mut self.network);
         if !is_postponed {
@@ -99,7 +104,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
 
     fn fence(&mut self, from: NodeId, seen: HighestPledge) {
         let Some((replica, effects)) = self.node.protocol() else { return };
-        // The node may have become a new voter since a report that was postponed.
+        // If the report was postponed, the node may have become a new voter in the meantime.
         if !self.log.is_own(seen) {
             return;
         }
@@ -132,7 +137,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Starts or stops serving, if this node's standing differs from `before`.
+    /// Starts or stops serving requests, if this node's [`Standing`] has changed from `before`.
     fn follow_standing(&mut self, before: Standing) {
         let standing = self.histories.standing();
         if standing == before {
@@ -205,7 +210,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
-    /// Adds a waiting acceptor and differing histories to the status.
+    /// Reports in the status that histories differ, or that this node's acceptor is waiting.
     pub(super) fn report_rollback(&self, status: &mut NodeStatus) {
         status.differing_history = match self.histories.standing() {
             Standing::Stopped(slot) | Standing::Undecided(slot) => Some(slot),

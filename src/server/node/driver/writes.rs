@@ -15,8 +15,8 @@ use paxos_ssh_core::store::answer::Answer;
 use paxos_ssh_interface::wire::client_request::is_stored_id;
 use std::time::Duration;
 
-/// Where a write comes from. A write that has left a queue does not enter it, or an earlier queue,
-/// again.
+/// Where a write comes from. A write passes the version queue first, and then the gate. It never
+/// returns to a queue that it has passed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
     Client,

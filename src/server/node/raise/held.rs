@@ -2,7 +2,7 @@
 //! [`SERVING_VERSION`].
 //!
 //! Plain reads of keys, backups, status and membership changes work at every version, and are not
-//! held. An operator needs them to rescue an old cluster that cannot commit the raises.
+//! held. An operator needs them to rescue an old cluster that cannot raise its version.
 
 use crate::node::requests::job::Job;
 use crate::node::requests::table::{Expiring, Table};
@@ -47,7 +47,7 @@ impl Expiring for Held {
     }
 }
 
-/// The requests that wait until the cluster has been raised, in their order of arrival.
+/// The requests that wait for [`SERVING_VERSION`], in their order of arrival.
 #[derive(Default)]
 pub(crate) struct HeldRequests {
     waiting: Table<Held>,

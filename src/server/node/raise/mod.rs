@@ -1,4 +1,5 @@
-//! Raises a cluster to [`SERVING_VERSION`]. The module `held` holds requests until then.
+//! Raises the cluster version to [`SERVING_VERSION`], the lowest version at which nodes accept
+//! writes and queries. The module `held` holds those requests until then.
 //!
 //! Every log begins at cluster version 1, and an upgraded or restored cluster may be at any
 //! version. All stores must change their rules at the same slot, so the version is raised through
@@ -83,7 +84,8 @@ impl Raise {
         Box::new(move |response| _ = result.set(response.ok().and_then(version_in)))
     }
 
-    /// Builds the check of an empty transaction, whose response states the store's version.
+    /// Builds a query that asks a store whether it would accept an empty transaction. The response
+    /// includes the store's cluster version.
     fn query_version(&mut self, now: Duration) -> Job {
         let reply = self.begin_step(|answer: Answer| match answer {
             Answer::Passed { cluster_version }
@@ -104,6 +106,7 @@ impl Raise {
         info!(from, to = SERVING_VERSION, "raising the cluster version");
         let now = node.now();
         for to in from + 1..=SERVING_VERSION {
+            // Only the outcome of the last raise ends the step.
             let reply: Reply<Outcome> = if to < SERVING_VERSION {
                 Box::new(|_| ())
             } else {

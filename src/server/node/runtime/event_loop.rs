@@ -118,7 +118,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
         let mut next_tick = self.driver.now() + TICK;
         // Since the status was last published: how many ticks have passed, and whether all events
         // were heartbeats.
-        let mut unpublished = 0;
+        let mut ticks_since_status = 0;
         let mut is_idle = false;
         let mut timer = pin!(tokio::time::sleep(TICK));
         let inbox = Arc::clone(&self.inbox);
@@ -136,7 +136,8 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             if self.driver.pending() >= BUSY_REQUESTS && self.driver.now() < next_tick {
                 tokio::task::yield_now().await;
             }
-            let open = self.inbox.take_batch(&mut batch);
+
+            let is_open = self.inbox.take_batch(&mut batch);
             // Tick before handling the events. A tick treats unsent messages as a sign of a
             // congested link. In the opposite order, the tick would see the messages that the
             // events had only just queued, and would wrongly detect congestion.
@@ -146,6 +147,7 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
                 let left = next_tick.saturating_sub(self.driver.now());
                 timer.as_mut().reset(tokio::time::Instant::now() + left);
             }
+
             for event in batch.drain(..) {
                 self.beat.goes_on(work(&event));
                 is_idle &= is_heartbeat(&event);
@@ -153,15 +155,17 @@ impl<L: Log, P: Peers, W: World> Runner<L, P, W> {
             }
             self.beat.goes_on(Work::Answering);
             self.driver.finish();
+
             self.beat.goes_on(Work::Publishing);
             let notes = self.driver.take_notes();
-            let logged = self.log_notes(&notes, &mut pre_votes);
-            unpublished += usize::from(ticked);
-            if logged || (ticked && self.is_status_due(unpublished, is_idle)) {
-                (unpublished, is_idle) = (0, true);
+            let has_logged = self.log_notes(&notes, &mut pre_votes);
+            ticks_since_status += usize::from(ticked);
+            if has_logged || (ticked && self.is_status_due(ticks_since_status, is_idle)) {
+                ticks_since_status = 0;
+                is_idle = true;
                 self.publish(&mut gauges);
             }
-            if !open {
+            if !is_open {
                 return self.driver;
             }
         }

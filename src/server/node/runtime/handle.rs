@@ -132,7 +132,8 @@ impl NodeHandle {
     /// Stores the settings, so that they can be reported in the status and shown to clients. This
     /// also affects all existing clones of this handle.
     pub(crate) fn attach_settings(&self, settings: Arc<LiveSettings>) {
-        let _first = self.settings.set(settings);
+        // Only the first call has an effect.
+        let _ = self.settings.set(settings);
     }
 
     /// Returns the settings, or `None` if the node has no settings file.
@@ -339,7 +340,8 @@ impl NodeHandle {
     pub(crate) fn requested_status(&self) -> Arc<NodeStatus> {
         let status = self.node_status();
         if status.roles.iter().all(|role| *role == RoleName::Learner) {
-            let _inbox_full = self.inbox.offer_request(Event::HealthRequested);
+            // If the inbox is full, a later request for the status starts the probes.
+            let _ = self.inbox.offer_request(Event::HealthRequested);
         }
         status
     }

@@ -58,7 +58,7 @@ impl Arrivals {
     /// node, the peer is evidently alive, so any broken outgoing connection to it is redialled
     /// immediately. Only the first call has an effect.
     pub fn attach(&self, links: Arc<SshLinks>) {
-        let _already_attached = self.links.set(links);
+        let _ = self.links.set(links);
     }
 
     pub(super) fn protocols(&self) -> MutexGuard<'_, BTreeMap<NodeId, u16>> {

@@ -11,9 +11,9 @@ const NICE_INCREMENT: i32 = 10;
 /// thread cannot raise its priority again after lowering it.
 pub(crate) fn spawn_low_priority(name: &str, work: impl FnOnce() + Send + 'static) {
     let run = move || {
-        // On Linux, `nice` affects only the calling thread.
+        // On Linux, `nice` affects only the calling thread. If it fails, the priority stays normal.
         #[cfg(target_os = "linux")]
-        let _refused = rustix::process::nice(NICE_INCREMENT);
+        let _ = rustix::process::nice(NICE_INCREMENT);
         work();
     };
     // If the thread cannot be spawned, `work` is dropped without running, and so is the reply

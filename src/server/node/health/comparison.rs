@@ -46,18 +46,20 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         if !service.is_slow(now) && governing.acceptors().filter(is_served).count() >= needed {
             return None;
         }
-        let delay = |id| match network.peers.peer(id) {
+
+        let delay_to = |id| match network.peers.peer(id) {
             _ if id == node.id() => Duration::ZERO,
             Some(peer) if network.responds(id, now) => peer.extra_delay().min(FAILS_AFTER),
             _ => FAILS_AFTER,
         };
-        let mut delays: Vec<Duration> = governing.acceptors().map(delay).collect();
+        let mut delays: Vec<Duration> = governing.acceptors().map(delay_to).collect();
         delays.sort_unstable();
         // The delay to the slowest member of the fastest quorum.
         let delay = delays.get(needed - 1).filter(|delay| **delay >= DELAY_MIN)?;
+
         let peers = replica.configurations().participants().len().saturating_sub(1).max(1);
-        let carried = lag.chosen_rate(*delay, now).max(receiving_rate / peers as u64);
-        Some(carried.max((BULK_BYTES as f64 / delay.as_secs_f64()) as u64) / ticks_in_a_second())
+        let throughput = lag.chosen_rate(*delay, now).max(receiving_rate / peers as u64);
+        Some(throughput.max((BULK_BYTES as f64 / delay.as_secs_f64()) as u64) / ticks_in_a_second())
     }
 }
 
@@ -68,21 +70,27 @@ pub(crate) fn reported<'a>(
     conditions: impl Iterator<Item = (NodeId, &'a Condition)>,
 ) -> PeerReports {
     let mut reported = PeerReports::default();
-    for (id, it) in conditions {
-        let is_slow = it.cpu_wait_percent.is_some() || it.lag_seconds.is_some();
-        let is_unhealthy = is_slow || it.has_stepped_down;
-        reported.cut_off.extend(it.stalled_lanes.contains(&me).then_some(id));
-        reported.unhealthy.extend((is_unhealthy || !it.stalled_lanes.is_empty()).then_some(id));
-        let broken = || it.stalled_lanes.iter().chain(&it.unreachable_peers);
+    for (id, condition) in conditions {
+        let is_slow = condition.cpu_wait_percent.is_some() || condition.lag_seconds.is_some();
+        let is_unhealthy = is_slow || condition.has_stepped_down;
+        reported.cut_off.extend(condition.stalled_lanes.contains(&me).then_some(id));
+        reported
+            .unhealthy
+            .extend((is_unhealthy || !condition.stalled_lanes.is_empty()).then_some(id));
+
+        let broken_links = || condition.stalled_lanes.iter().chain(&condition.unreachable_peers);
         // A poor relay cannot reach the leader directly, lags, or cannot be reached by the leader.
-        let is_cut_off = it.relay.is_some() || broken().any(|peer| Some(*peer) == leader);
-        reported.poor_relays.extend((is_cut_off || it.is_log_behind).then_some(id));
+        let is_cut_off =
+            condition.relay.is_some() || broken_links().any(|peer| Some(*peer) == leader);
+        reported.poor_relays.extend((is_cut_off || condition.is_log_behind).then_some(id));
         if Some(id) == leader {
-            reported.poor_relays.extend(broken());
+            reported.poor_relays.extend(broken_links());
         }
-        reported.relayed.extend((it.relay == Some(me) && !it.is_log_behind).then_some(id));
-        reported.unreached.extend(&it.stalled_lanes);
-        if !is_unhealthy && let Some(rate) = it.link_rate {
+        reported
+            .relayed
+            .extend((condition.relay == Some(me) && !condition.is_log_behind).then_some(id));
+        reported.unreached.extend(&condition.stalled_lanes);
+        if !is_unhealthy && let Some(rate) = condition.link_rate {
             reported.rates.insert(id, rate / ticks_in_a_second());
         }
     }

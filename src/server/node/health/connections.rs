@@ -34,13 +34,13 @@ pub(crate) enum Absence {
 
 impl Absence {
     pub(crate) fn of(id: NodeId, network: &Network<impl Peers>, now: Duration) -> Absence {
-        let found = network.findings(id);
+        let findings = network.findings(id);
         let peer = network.peers.peer(id);
         let heard = peer.and_then(|it| it.last_heard).filter(|heard| now < *heard + HEARD_TTL);
         let broken = peer.and_then(|it| it.broken.as_ref());
         // Whether a message arrived so long after the link broke that the member must be running.
         let is_heard = broken.is_some_and(|(since, _)| heard >= Some(*since + IN_TRANSIT_MAX));
-        if found.runs_unlinked || found.incoming.is_some() || is_heard {
+        if findings.runs_unlinked || findings.incoming.is_some() || is_heard {
             Absence::Disconnected
         } else if network.peers.link(id) == Some(true) {
             Absence::Unresponsive
@@ -97,8 +97,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     }
 
     fn is_one_way(&self, peer: NodeId) -> bool {
-        let found = self.network.findings(peer);
-        found.outgoing.or(found.incoming).is_some()
+        let findings = self.network.findings(peer);
+        findings.outgoing.or(findings.incoming).is_some()
     }
 
     /// Returns whether the connection between a member and the leader is known to be down in either
@@ -129,11 +129,11 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         };
         let dials_out = |it: &MemberStatus| network.dialled_by(it.id).is_some();
         for member in members {
-            let found = network.findings(member.id);
-            if let Some(locations) = found.duplicate {
+            let findings = network.findings(member.id);
+            if let Some(locations) = findings.duplicate {
                 add(member, duplicate(member, locations));
             }
-            if let Some(fault) = found.outgoing {
+            if let Some(fault) = findings.outgoing {
                 add(member, one_way(&me.name, member, fault, dials_out(member)));
             }
         }

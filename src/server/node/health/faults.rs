@@ -129,9 +129,9 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
             others.map(|peer| sync(peer).unwrap_or(SYNC_REPORTED_MIN.as_millis() as u64)).collect();
         times.sort_unstable();
         // The median of the other acceptors.
-        let usual = *times.get(times.len().saturating_sub(1) / 2)?;
-        let knows = roles.acceptor.is_some() || roles.proposer.is_some();
-        (knows && millis / SLOW_DISK_FACTOR >= usual).then_some(millis)
+        let median = *times.get(times.len().saturating_sub(1) / 2)?;
+        let receives_sync_times = roles.acceptor.is_some() || roles.proposer.is_some();
+        (receives_sync_times && millis / SLOW_DISK_FACTOR >= median).then_some(millis)
     }
 
     fn slow_disk(&self, id: NodeId, name: &str) -> Option<(String, String)> {

@@ -148,8 +148,8 @@ impl Lag {
 
 /// Returns the highest slot that this node or its leader knows to be chosen.
 pub(crate) fn newest_chosen(status: &Status, network: &Network<impl Peers>) -> Slot {
-    let leaders = status.leader.and_then(|leader| network.peers.peer(leader)?.chosen);
-    status.chosen.max(leaders.unwrap_or_default())
+    let chosen_at_leader = status.leader.and_then(|leader| network.peers.peer(leader)?.chosen);
+    status.chosen.max(chosen_at_leader.unwrap_or_default())
 }
 
 /// Returns this node's position as its clients see it: the last applied slot if it has a store, and

@@ -85,8 +85,11 @@ impl LinkTest {
         let replica = node.replica()?;
         let now = node.now();
         self.has_slow_links |= replica.recently_stepped_down();
+
         let leader = replica.status().leader?;
         if leader == node.id() {
+            // A leader runs no test. If its links are slow, it reports the bandwidth that the Paxos
+            // core has observed.
             let rate = replica.slow_rate().map(|it| it.saturating_mul(ticks_in_a_second()));
             (self.round, self.last, self.result) = (None, None, None);
             self.slow_rate = rate.unwrap_or(self.slow_rate);
@@ -96,6 +99,7 @@ impl LinkTest {
         if self.last.take_if(|(tested, _)| *tested != leader).is_some() {
             (self.round, self.result) = (None, None);
         }
+
         let is_leader_slow =
             network.peers.condition(leader, now).is_some_and(|it| it.link_rate.is_some());
         // `has_late_write` lets the test start early, because the other two conditions take longer
@@ -105,17 +109,18 @@ impl LinkTest {
         // While the leader is slow, repeat the test whenever its result expires. The exception is a
         // node whose own links were slow even in the smallest round. It uses the longer interval,
         // because each test overloads its links.
-        let every = if is_leader_slow && !self.was_long { RESULT_TTL } else { TEST_INTERVAL };
+        let interval = if is_leader_slow && !self.was_long { RESULT_TTL } else { TEST_INTERVAL };
         let may_lead = replica.governing().member(node.id())?.roles.proposer.is_some();
         // A former leader with slow links tests whether they have recovered.
         let retests = may_return && self.has_slow_links && !replica.recently_stepped_down();
-        let is_due = |every| self.last.is_none_or(|(_, when)| now >= when + every);
-        if may_lead && ((is_needed && is_due(every)) || (retests && is_due(RETEST_INTERVAL))) {
+        let is_due = |interval| self.last.is_none_or(|(_, when)| now >= when + interval);
+        if may_lead && ((is_needed && is_due(interval)) || (retests && is_due(RETEST_INTERVAL))) {
             self.round = begin(BULK_BYTES, is_needed.then_some(leader), node, network);
             if self.round.is_some() {
                 self.last = Some((leader, now));
             }
         }
+
         self.advance_round(node, network);
         self.result.filter(|(_, when)| now < *when + RESULT_TTL).map(|(rate, _)| rate)
     }
@@ -154,7 +159,9 @@ impl LinkTest {
         let bytes = *bytes;
         let took = node.now().saturating_sub(*began).max(TICK);
         self.was_long = bytes == BULK_BYTES && took >= LONG_ROUND;
+
         if peers.iter().filter(has_confirmed).count() < *needed {
+            // Keep waiting, unless the round has timed out.
             self.round.take_if(|_| took >= ROUND_MAX);
         } else if took < LONG_ROUND && bytes < TEST_BYTES_MAX {
             self.round = begin(2 * bytes, *left_out, node, network);
@@ -166,6 +173,7 @@ impl LinkTest {
             let share = peers.len() as f64 / all.saturating_sub(1).max(1) as f64;
             let rate = (bytes as f64 * share / took.as_secs_f64()) as u64;
             self.has_slow_links &= rate <= self.slow_rate.saturating_mul(SPEEDUP_MIN);
+            // A test that only checks whether the links have recovered has no result to report.
             self.result = left_out.map(|_| (rate, node.now()));
             self.round = None;
         }

@@ -82,6 +82,7 @@ impl OwnCondition {
         if now < self.checked_at + CHECK_INTERVAL {
             return;
         }
+
         let status = replica.status();
         let sync = self.vitals.sync(now);
         let lags_by = lag.own(node);
@@ -111,14 +112,15 @@ impl OwnCondition {
                 && (status.queued > status.in_flight
                     || self.pending_requests >= QUEUED_REQUESTS_MIN),
         };
+
         let is_repeated =
             condition != Condition::default() && now >= self.reported_at + REPORT_INTERVAL;
         if (faults_changed(&condition, &self.condition) || is_repeated) && !replica.is_client() {
             let is_recipient = |id: &NodeId| {
                 let roles = replica.configurations().member(*id).map(|member| member.roles);
-                let decides =
+                let is_acceptor_or_proposer =
                     roles.is_some_and(|it| it.acceptor.is_some() || it.proposer.is_some());
-                decides
+                is_acceptor_or_proposer
                     || replica.is_leading()
                     || condition.relay == Some(*id)
                     || condition.stalled_lanes.contains(id)
@@ -137,7 +139,7 @@ impl OwnCondition {
 
 /// Returns whether a fault has appeared or cleared. Changes in measured values, such as the sync
 /// time, do not count, and are sent with the next periodic report.
-fn faults_changed(now: &Condition, before: &Condition) -> bool {
+fn faults_changed(current: &Condition, before: &Condition) -> bool {
     let faults = |it: &Condition| Condition {
         sync_millis: it.sync_millis.map(|_| 0),
         cpu_wait_percent: it.cpu_wait_percent.map(|_| 0),
@@ -148,5 +150,5 @@ fn faults_changed(now: &Condition, before: &Condition) -> bool {
         slow_write_millis: it.slow_write_millis.map(|_| 0),
         ..it.clone()
     };
-    faults(now) != faults(before)
+    faults(current) != faults(before)
 }

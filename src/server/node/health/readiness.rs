@@ -98,7 +98,8 @@ impl Readiness {
         self.unready
     }
 
-    /// Returns how reads fail, if they do. The node then does not serve, even if it has a leader.
+    /// Returns `Unready::ReadsFail` while linearizable reads fail. The node then reports that it
+    /// serves no requests, even if it has a leader.
     pub(crate) fn reads_fail(&self) -> Option<Unready> {
         self.reads_fail
     }
@@ -133,6 +134,7 @@ impl Readiness {
             newest,
             status.leader.is_some() || service.is_served_by_relay(now),
         );
+
         let was_failing = self.reads_fail.is_some();
         let outage = service.outage(now).or(service.late_read(was_failing, now));
         // Slow reads do not make the node unready if load explains them, unless the probe had to
@@ -208,9 +210,9 @@ fn obstacle(node: &Node<impl World>, network: &Network<impl Peers>) -> Option<Un
     // applying an expensive slot, which delays all stores alike.
     let is_useless = |it: &Condition| it.is_log_behind || it.stalled_lanes.contains(&node.id());
     let mut stores = node.newest()?.learners().filter(|id| *id != node.id()).peekable();
-    let needs_one = node.applied.store().is_none() && stores.peek().is_some();
+    let needs_peer_store = node.applied.store().is_none() && stores.peek().is_some();
     let is_down = |id| network.peers.link(id) == Some(false);
-    (needs_one && stores.all(|id| is_down(id) || condition(id).is_some_and(is_useless)))
+    (needs_peer_store && stores.all(|id| is_down(id) || condition(id).is_some_and(is_useless)))
         .then_some(Unready::NoStore)
 }
 

@@ -83,6 +83,7 @@ impl Service {
             self.writes.change_leader(now);
         }
         self.relayed_since = replica.relay().map(|_| self.relayed_since.unwrap_or(now));
+
         let clients = std::mem::take(&mut requests.latencies);
         self.reads.observe(&clients, now);
         if !requests.writes.is_empty() {
@@ -94,15 +95,18 @@ impl Service {
         self.reads.collect(now, self.slow_after);
         self.awaits_leader =
             self.outage(now).is_some() && (self.awaits_leader || requests.is_probe_unconfirmed());
+
         let Some(member) = replica.configurations().newest().member(node.id()) else { return };
-        let decides = member.roles.acceptor.is_some() || member.roles.proposer.is_some();
-        if !decides && now >= self.interest_until {
+        let is_acceptor_or_proposer =
+            member.roles.acceptor.is_some() || member.roles.proposer.is_some();
+        if !is_acceptor_or_proposer && now >= self.interest_until {
             self.reads.stop();
         } else if self.ballot.is_some() || self.relayed_since.is_some() {
             // Probe urgently if no read has completed since the relay came into use.
             let tests_relay = self.relayed_since >= Some(self.reads.served);
             self.reads.start(tests_relay, node, requests, upstream);
         }
+
         let waited = renewal_waited.max(requests.oldest_write_waited(now));
         self.has_late_write = waited >= self.slow_after;
         self.writes.tick(&clients, waited, self.slow_after, node);

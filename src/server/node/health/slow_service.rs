@@ -26,14 +26,15 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
     /// If this node's probes are slow, adds their latencies to the status. On the leader, also adds
     /// the latencies of the peers whose probes are slow.
     pub(crate) fn report_slow_service(&self, status: &mut NodeStatus) {
-        let shown = |(id, _): &(NodeId, _)| *id == self.node.id() || self.leads();
-        let mut slow = self.conditions().filter(shown).filter_map(|(id, it)| self.times(id, it));
+        let is_shown = |(id, _): &(NodeId, _)| *id == self.node.id() || self.leads();
+        let mut slow = self.conditions().filter(is_shown).filter_map(|(id, it)| self.times(id, it));
         let mut parts: Vec<String> = slow.by_ref().take(LISTED_MAX).collect();
         if parts.is_empty() || status.health == Health::NoQuorum {
             return;
         }
         let more = slow.count();
         parts.extend((more > 0).then(|| format!("requests are slow at {more} more nodes")));
+
         let unknown = || {
             let next = "test the links with `paxos-ctl check`, and read `paxos-ctl logs`";
             ("the cause is unknown".to_owned(), next.to_owned())
@@ -42,10 +43,12 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         // `why` describes the problem, and `next` is the advice. Keep what the status already has
         // in both.
         let (why, next) = cause.unzip();
-        let earlier = |text: &mut String| Some(std::mem::take(text)).filter(|it| !it.is_empty());
-        parts.extend(earlier(&mut status.why).into_iter().chain(why));
+        let take_existing =
+            |text: &mut String| Some(std::mem::take(text)).filter(|it| !it.is_empty());
+        parts.extend(take_existing(&mut status.why).into_iter().chain(why));
         status.why = parts.join("; ");
-        status.next = Vec::from_iter(earlier(&mut status.next).into_iter().chain(next)).join("; ");
+        status.next =
+            Vec::from_iter(take_existing(&mut status.next).into_iter().chain(next)).join("; ");
         status.health = Health::Degraded;
         status.is_ailing |= self.own.is_service_slow();
     }
@@ -76,8 +79,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         let leader = replica.status().leader?;
         let governing = replica.governing();
         let name = node.name(leader);
-        let sync = |id| self.condition(id).and_then(|it| it.sync_millis).unwrap_or(0);
-        let mut syncs: Vec<u64> = governing.acceptors().map(sync).collect();
+        let sync_of = |id| self.condition(id).and_then(|it| it.sync_millis).unwrap_or(0);
+        let mut syncs: Vec<u64> = governing.acceptors().map(sync_of).collect();
         syncs.sort_unstable();
         // The sync time of the slowest disk in the fastest quorum.
         let sync = *syncs.get(governing.quorums().phase2() - 1)?;
@@ -86,6 +89,7 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         // Long round trips normally mean that the nodes are far apart. But they also occur when the
         // leader's links are saturated, and then distance must not be reported as the cause.
         let is_saturated = self.condition(leader).is_some_and(|it| it.has_moving_batches);
+
         let (why, next) = if Duration::from_millis(sync) >= step {
             let why = format!("the disks of the fastest quorum take {sync} ms to sync");
             (why, "check the acceptors' disks, and any storage that they share")

@@ -1,5 +1,5 @@
 //! Decides when a node that has fallen behind refuses the polls of watches, so that their clients
-//! resume on another node.
+//! resume on another node. A *poll* is the request with which a watch waits for its next events.
 //!
 //! A refusal makes a client reconnect, which is expensive. The node therefore refuses only while it
 //! knows a *better peer*: one that is up to date and serves reads. An overloaded cluster has no
@@ -59,10 +59,11 @@ impl StalePolls {
 
     /// Returns whether a poll from this connection must be refused now.
     pub(crate) fn refuses(&mut self, (tenant, number): ConnectionKey<'_>, now: Duration) -> bool {
-        let confirmed = self.since.map(|since| since + CONFIRMED_AFTER);
-        let Some(confirmed) = confirmed.filter(|at| *at <= now) else { return false };
-        let first = if now < confirmed + ROUND { now } else { now + NEWCOMER_DELAY };
-        let start = self.rounds.entry((tenant.clone(), number)).or_insert(first);
+        let confirmed_at = self.since.map(|since| since + CONFIRMED_AFTER);
+        let Some(confirmed_at) = confirmed_at.filter(|at| *at <= now) else { return false };
+        // A connection that first polls after the initial round has ended counts as a newcomer.
+        let first_round = if now < confirmed_at + ROUND { now } else { now + NEWCOMER_DELAY };
+        let start = self.rounds.entry((tenant.clone(), number)).or_insert(first_round);
         if now >= *start + ROUND_INTERVAL {
             *start = now;
         }

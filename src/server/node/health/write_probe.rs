@@ -84,6 +84,7 @@ impl WriteProbe {
         if replica.is_client() {
             return self.time_clients(clients, bound, now);
         }
+
         let was_slow = clients.write.max(Some(waited)) >= Some(bound);
         if was_slow || clients.write_timeout.is_some() || self.timed_client.take().is_some() {
             self.fast_needed = RESULTS;
@@ -92,7 +93,9 @@ impl WriteProbe {
         if self.series.has_slow_result() && clients.write.is_some_and(|took| took < bound) {
             self.pause = Duration::ZERO;
         }
+
         let route = replica.passes_on_to().map(|next| (next, replica.status().ballot));
+        // A pending no-op counts as lost if the leader, the relay or the ballot has changed.
         let is_in_transit = self.batch.is_some() && route == self.route;
         let interval = if is_in_transit { node.resend_after(LOST_AFTER) } else { NOOP_INTERVAL };
         if self.fast_needed > 0 && now >= self.proposed + interval.max(self.pause) {

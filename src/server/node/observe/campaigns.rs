@@ -42,7 +42,8 @@ impl Campaigns {
         if self.refused.take() == Some(leader) {
             self.next = CampaignCause::LeaderDown;
         }
-        (self.follows, self.is_successor) = (None, false);
+        self.follows = None;
+        self.is_successor = false;
     }
 
     /// Records that `node` asked this node to take over leadership. The next campaign is labelled
@@ -53,12 +54,15 @@ impl Campaigns {
 
     /// Records the start of phase 1, and returns its cause.
     pub(crate) fn begin(&mut self, is_preempted: bool) -> CampaignCause {
-        let cause = match self.is_successor {
-            _ if is_preempted => CampaignCause::Preempted,
-            true => CampaignCause::Transfer,
-            false => self.next,
+        let cause = if is_preempted {
+            CampaignCause::Preempted
+        } else if self.is_successor {
+            CampaignCause::Transfer
+        } else {
+            self.next
         };
-        (self.follows, self.is_successor) = (None, false);
+        self.follows = None;
+        self.is_successor = false;
         self.next = CampaignCause::Retry;
         cause
     }

@@ -241,7 +241,8 @@ impl DriverObserver {
 
     fn leads_under(&mut self, ballot: Ballot, now: Duration) {
         self.metrics.elections_won.inc();
-        (self.leads, self.elected_in) = (Some(ballot), self.configuration);
+        self.leads = Some(ballot);
+        self.elected_in = self.configuration;
         if let Some(begun) = self.campaigning.take() {
             self.metrics.election_seconds.observe(now.saturating_sub(begun));
         }

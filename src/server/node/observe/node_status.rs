@@ -312,8 +312,8 @@ impl NodeStatus {
             self.add_problem(&why, "fix the settings file; \"paxos config diff\" lists all errors");
         }
         let QuorumSizes { phase1, phase2 } = settings.loaded.settings.quorum;
-        let is_other = (phase1, phase2) != (self.phase1, self.phase2);
-        if phase1 > 0 && self.acceptors > 0 && is_other {
+        let quorums_differ = (phase1, phase2) != (self.phase1, self.phase2);
+        if phase1 > 0 && self.acceptors > 0 && quorums_differ {
             let why = format!(
                 "the settings specify quorums of {phase1} and {phase2}, but the cluster uses {} \
                  and {} from its log",

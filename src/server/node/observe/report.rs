@@ -74,21 +74,25 @@ pub(crate) fn status(
     let electors = electors(newest, &members, &voteless);
     let assessment = evidence.assess(newest, &status, &members, &voteless);
     let (leader, relay) = leader_and_relay(evidence).unzip();
+
     let mut problems = problems(&status);
     problems.extend(membership_problem(node, newest));
-    let others = voteless.iter().filter(|id| **id != node.id());
-    problems.extend(others.clone().map(|id| voteless_problem(&node.name(*id))));
+    let voteless_peers = voteless.iter().filter(|id| **id != node.id());
+    problems.extend(voteless_peers.clone().map(|id| voteless_problem(&node.name(*id))));
     // While a learner rebuilds its store, report the rebuild's progress as its applied slot.
-    let built = snapshots.rebuilt_slot().unwrap_or_default();
+    let rebuilt_slot = snapshots.rebuilt_slot().unwrap_or_default();
     let snapshots = describe_snapshots(node, snapshots, &mut problems);
-    let space = admission.problems(node, &network.peers);
+    let space_problems = admission.problems(node, &network.peers);
     // `is_ailing` means that this node itself has a problem, so count the problems that belong to
-    // other nodes. These include the warnings in `space`, unless this node is low on space.
-    let of_peers = diverged.len() + faults.iter().filter(|it| it.member != node.id()).count();
-    let of_others = others.count() + of_peers + if admission.is_low() { 0 } else { space.len() };
+    // other nodes. These include `space_problems`, unless this node is low on space.
+    let peer_faults = diverged.len() + faults.iter().filter(|it| it.member != node.id()).count();
+    let problems_elsewhere = voteless_peers.count()
+        + peer_faults
+        + if admission.is_low() { 0 } else { space_problems.len() };
     problems.extend(diverged);
-    problems.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space));
+    problems.extend(faults.into_iter().map(|fault| (fault.why, fault.next)).chain(space_problems));
     problems.extend_from_slice(&assessment.problems);
+
     let store = node.applied.store();
     let advice = || advice_for_missing(evidence, &members, histories);
     let (health, why, next) =
@@ -103,7 +107,7 @@ pub(crate) fn status(
         leader,
         ballot: status.ballot,
         chosen: status.chosen,
-        applied: if node.lacks_store() { built } else { node.applied.slot() },
+        applied: if node.lacks_store() { rebuilt_slot } else { node.applied.slot() },
         revision: store.map(Store::revision),
         phase1: newest.quorums().phase1(),
         phase2: newest.quorums().phase2(),
@@ -117,7 +121,7 @@ pub(crate) fn status(
         store: admission.store(node).map(|(bytes, bytes_max)| StoreStatus { bytes, bytes_max }),
         no_space: admission.problem(node, &network.peers),
         health,
-        is_ailing: problems.len() > of_others + assessment.problems.len(),
+        is_ailing: problems.len() > problems_elsewhere + assessment.problems.len(),
         why,
         next,
         cluster_version: store.map(Store::cluster_version),
@@ -137,7 +141,8 @@ fn describe_snapshots(
     status
 }
 
-/// Says what to do about members that are down. A member with another history has its own advice.
+/// Returns the advice for members that are down. It is empty if a member's chosen entries differ
+/// from this node's, because that problem comes with its own advice.
 fn advice_for_missing(
     evidence: &Evidence<'_, impl World, impl Peers>,
     members: &[MemberStatus],
@@ -149,8 +154,8 @@ fn advice_for_missing(
     }
 }
 
-/// Marks the members that have another history as down, because they take no part in this one, and
-/// describes them.
+/// Marks the members whose chosen entries differ from this node's as down, because this node
+/// ignores their messages. Returns a problem for each of them.
 fn exclude_other_histories(
     members: &mut [MemberStatus],
     histories: &Histories,
@@ -213,8 +218,8 @@ fn voteless(
         } else {
             peers.peer(*id).and_then(|peer| peer.votes_as)
         };
-        let due = newest.member(*id).and_then(|member| member.roles.acceptor);
-        reported.is_some_and(|reported| reported != due)
+        let configured = newest.member(*id).and_then(|member| member.roles.acceptor);
+        reported.is_some_and(|reported| reported != configured)
     };
     newest.acceptors().filter(has_no_vote).collect()
 }
@@ -343,9 +348,9 @@ fn membership_problem(node: &Node<impl World>, newest: &Configuration) -> Option
         let next = "stop it if it was removed, or register it: `paxos members add`";
         return Some((why, next.to_owned()));
     }
-    let due = newest.member(node.id()).and_then(|member| member.roles.acceptor);
+    let configured = newest.member(node.id()).and_then(|member| member.roles.acceptor);
     let own = node.replica().and_then(Replica::own_generation);
-    if own.zip(due).is_some_and(|(own, due)| own != due) {
+    if own.zip(configured).is_some_and(|(own, configured)| own != configured) {
         let why = "this node started a new log, and cannot vote yet";
         let next = "restore its vote, unless a deployment is already doing so: `paxos members \
             replace NODE`";
@@ -459,7 +464,8 @@ fn diagnose_cluster(
             return (Health::NoQuorum, why, advice());
         }
         if reachable < quorums.campaign() {
-            let _infallible = write!(
+            // Writing to a `String` cannot fail.
+            let _ = write!(
                 why,
                 "; if the leader is lost, no election can succeed: an election needs {} of {} \
                  acceptors, and {reachable} can be reached",

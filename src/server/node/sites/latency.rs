@@ -47,12 +47,13 @@ impl RoundTrips {
         if one == other {
             return Some(Duration::ZERO);
         }
-        let ends = || {
+        let reports = || {
             let both = [(one, other), (other, one)].into_iter();
-            both.filter_map(|(by, to)| Some((&sites.get(&by)?.latest, to)))
+            both.filter_map(|(reporter, to)| Some((&sites.get(&reporter)?.latest, to)))
         };
-        let quickest = ends().filter_map(|(by, to)| by.round_trips.get(&to)).min()?;
-        let tail = ends().filter_map(|(by, to)| by.tail_round_trips.get(&to)).max();
+        let quickest =
+            reports().filter_map(|(reporter, to)| reporter.round_trips.get(&to)).min()?;
+        let tail = reports().filter_map(|(reporter, to)| reporter.tail_round_trips.get(&to)).max();
         Some(match self {
             RoundTrips::Quickest => *quickest,
             RoundTrips::Tail => *tail.unwrap_or(quickest),
@@ -81,11 +82,13 @@ pub(super) fn mean_latency(
     let between = |one: NodeId, other: NodeId| round_trips.between(one, other, sites);
     let to_leader = |id: NodeId| between(id, leader);
     let is_idle = is_idle(loads);
-    let mut acceptors: Vec<Duration> = configuration.acceptors().filter_map(to_leader).collect();
-    acceptors.sort_unstable();
+    let mut acceptor_trips: Vec<Duration> =
+        configuration.acceptors().filter_map(to_leader).collect();
+    acceptor_trips.sort_unstable();
     let quorums = configuration.quorums();
     // Return `None` if too few acceptors are reachable for an election.
-    acceptors.get(quorums.campaign() - 1)?;
+    acceptor_trips.get(quorums.campaign() - 1)?;
+
     let votes = |id: NodeId| configuration.acceptors().any(|acceptor| acceptor == id);
     // The latency of a write and of a read at a node with a direct link to the leader.
     let direct = |id: NodeId| {
@@ -94,35 +97,42 @@ pub(super) fn mean_latency(
         // only the round trip between them. Otherwise the leader must also wait for the `needed`
         // nearest acceptors.
         let is_pair = id != leader && configuration.keeps_store(id) && votes(id) && votes(leader);
-        let time = |needed: usize, pair: usize| {
-            trip + if is_pair && needed <= pair { Duration::ZERO } else { acceptors[needed - 1] }
+        let time = |needed: usize, pair_votes: usize| {
+            trip + if is_pair && needed <= pair_votes {
+                Duration::ZERO
+            } else {
+                acceptor_trips[needed - 1]
+            }
         };
         // A non-voting node receives the votes directly from the acceptors, so its write travels
         // from the node to the leader, then to an acceptor, and back to the node. Each of these
         // three hops takes half a round trip.
-        let via = |acceptor: NodeId| {
+        let write_via = |acceptor: NodeId| {
             let onward = to_leader(acceptor)?;
             Some((trip + onward + between(acceptor, id).unwrap_or(onward + trip)) / 2)
         };
         let write = if votes(id) {
             time(quorums.phase2(), SHARED_VOTES)
         } else {
-            let mut routes: Vec<Duration> = configuration.acceptors().filter_map(via).collect();
+            let mut routes: Vec<Duration> =
+                configuration.acceptors().filter_map(write_via).collect();
             *routes.select_nth_unstable(quorums.phase2() - 1).1
         };
         Some((write, time(quorums.confirmation(), CONFIRMERS)))
     };
+
     // The latency of a write and of a read at a node that uses a relay. A relayed read always
     // includes one round trip from the leader to a quorum.
-    let through = |id: NodeId, relay: NodeId| {
+    let via_relay = |id: NodeId, relay: NodeId| {
         let hop = between(id, relay)?;
-        let read = to_leader(relay)? + acceptors[quorums.confirmation() - 1];
+        let read = to_leader(relay)? + acceptor_trips[quorums.confirmation() - 1];
         Some((hop + direct(relay)?.0, hop + read))
     };
+
     let mut seconds = 0.0;
     let mut requests = 0.0;
     for (id, site) in sites {
-        let relayed = || sites.keys().filter_map(|relay| through(*id, *relay)).min();
+        let relayed = || sites.keys().filter_map(|relay| via_relay(*id, *relay)).min();
         // Skip a node that has just joined the survey and has no measurements yet.
         let Some((write, read)) = direct(*id).or_else(relayed) else {
             if site.latest.round_trips.is_empty() {

@@ -90,6 +90,7 @@ impl Placement {
         self.returns_to = None;
         let was_better = std::mem::take(&mut self.better);
         let replica = node.replica().filter(|it| it.is_leading() && survey.is_active(now))?;
+
         // A candidate must have reached the slot that was chosen a few evaluations ago.
         let caught_up = std::mem::replace(&mut self.chosen[0], replica.status().chosen);
         self.chosen.rotate_left(1);
@@ -99,7 +100,8 @@ impl Placement {
         let latency = |id| mean_latency(id, (&loads, RoundTrips::Quickest), sites, governing);
         let is_preferred = |id| self.zones.get(&node.name(id)) == Some(&self.settings.zone);
         let before = latency(from);
-        let mut due = Vec::new();
+
+        let mut candidates = Vec::new();
         for to in proposers(governing).filter(|id| *id != from) {
             let is_fit = replica.position_of(to) >= Some(caught_up)
                 && is_healthy(to, survey, evidence)
@@ -112,6 +114,7 @@ impl Placement {
                 after.as_millis() as u64 + if is_preferred(to) { 0 } else { OTHER_ZONE_COST };
             let is_avoided = reasons.avoided(now).any(|avoided| shares_site(avoided, to, survey));
             self.costs.insert(to, cost + if is_avoided { AVOIDED_COST } else { 0 });
+
             let mut since = was_better.get(&to).copied().unwrap_or(now);
             // A move into the preferred zone needs no gain in latency. A move for lower latency
             // must neither enter nor leave that zone.
@@ -119,7 +122,9 @@ impl Placement {
                 (false, true, _) => Reason::Zone { from },
                 _ if is_avoided => continue,
                 _ if is_idle(&loads) && slows_last_clients(from, to, survey, governing) => continue,
-                (here, there, Some(before)) if here == there && is_worth_a_move(before, after) => {
+                (is_from_preferred, is_to_preferred, Some(before))
+                    if is_from_preferred == is_to_preferred && is_worth_a_move(before, after) =>
+                {
                     // After `GAIN_PERIOD`, confirm the gain with the 95th percentile of the
                     // round-trip times. If that fails, restart the period. With a retry at every
                     // evaluation, a node with a lossy link would eventually pass by chance.
@@ -132,33 +137,36 @@ impl Placement {
                 _ => continue,
             };
             self.better.insert(to, since);
-            due.push((cost, since, to, reason));
+            candidates.push((cost, since, to, reason));
         }
-        let back = review(survey, reasons, from).filter(|(to, _)| {
+
+        // Move back only if the previous leader is still fit to lead, and leadership would not
+        // leave the preferred zone.
+        let move_back = review(survey, reasons, from).filter(|(to, _)| {
             self.costs.contains_key(to) && (is_preferred(*to) || !is_preferred(from))
         });
-        self.returns_to = back.map(|(to, _)| to);
+        self.returns_to = move_back.map(|(to, _)| to);
         if !self.settings.moves || replica.is_changing() {
             return None;
         }
-        back.or_else(|| best_due(due, now))
+        move_back.or_else(|| best_due(candidates, now))
     }
 }
 
 /// Returns the candidate with the lowest cost among those that have been better than this leader
-/// for long enough. Each entry of `due` holds a candidate's cost, the time at which it became
-/// better, its id, and the reason for a transfer.
+/// for long enough. Each entry holds a candidate's cost, the time at which it became better, its
+/// id, and the reason for a transfer.
 fn best_due(
-    mut due: Vec<(u64, Duration, NodeId, Reason)>,
+    mut candidates: Vec<(u64, Duration, NodeId, Reason)>,
     now: Duration,
 ) -> Option<(NodeId, Reason)> {
     // Every candidate except the best must wait 25% longer, which gives the best candidate time to
     // qualify first.
-    let best = due.iter().map(|it| it.0).min()?;
-    due.retain(|(cost, since, ..)| {
+    let best = candidates.iter().map(|it| it.0).min()?;
+    candidates.retain(|(cost, since, ..)| {
         now >= *since + GAIN_PERIOD + if *cost == best { Duration::ZERO } else { GAIN_PERIOD / 4 }
     });
-    due.into_iter().min_by_key(|it| it.0).map(|(_, _, to, reason)| (to, reason))
+    candidates.into_iter().min_by_key(|it| it.0).map(|(_, _, to, reason)| (to, reason))
 }
 
 /// Returns whether a transfer would increase the latency for the clients that were active most
@@ -248,13 +256,13 @@ fn is_healthy(
             ..it.clone()
         } == Condition::default()
     };
-    let mut all = network.peers.conditions(now).map(|(_, it)| it).chain([evidence.own]);
+    let mut conditions = network.peers.conditions(now).map(|(_, it)| it).chain([evidence.own]);
     network.responds(id, now)
         && evidence.node.replica().is_some_and(|it| it.followed_by().contains(&id))
         && survey.sites.get(&id).is_some_and(|site| !site.latest.has_slow_links)
         && network.peers.condition(id, now).is_none_or(is_faultless)
         && evidence.slow_sync(id).is_none()
-        && all.all(|it| !it.stalled_lanes.contains(&id))
+        && conditions.all(|it| !it.stalled_lanes.contains(&id))
 }
 
 #[cfg(test)]

@@ -85,10 +85,10 @@ impl Reasons {
     /// leadership back to the previous leader is allowed during a cooldown.
     pub(crate) fn begin_move(&mut self, reason: Reason, now: Duration) -> bool {
         let is_exempt =
-            left_node(reason).is_some_and(|left| self.avoided(now).all(|it| it != left));
+            left_node(reason).is_some_and(|slow_node| self.avoided(now).all(|it| it != slow_node));
         let may_move = (now >= self.cooldown_end || is_exempt) && !self.is_pinned();
         if may_move {
-            self.avoided.extend(left_node(reason).map(|left| (left, now + AVOID_FOR)));
+            self.avoided.extend(left_node(reason).map(|slow_node| (slow_node, now + AVOID_FOR)));
             self.cooldown_end = now + MOVE_COOLDOWN;
         }
         may_move
@@ -103,7 +103,8 @@ impl Reasons {
         let now = node.now();
         let age = Duration::from_secs(placed.age_seconds.into());
         self.avoided.extend(
-            left_node(placed.reason).map(|left| (left, now + AVOID_FOR.saturating_sub(age))),
+            left_node(placed.reason)
+                .map(|slow_node| (slow_node, now + AVOID_FOR.saturating_sub(age))),
         );
         self.avoided.retain(|id, until| now < *until && node.is_member(*id));
         if placed.reason != Reason::Operator {
@@ -123,13 +124,13 @@ impl Reasons {
     fn follow_leader(&mut self, node: &Node<impl World>) {
         let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
         let status = replica.status();
-        let holds = if known.leader == node.id() {
+        let is_still_valid = if known.leader == node.id() {
             known.placed.ballot = status.ballot;
             status.leading.is_some() || status.campaigning
         } else {
             status.leader == Some(known.leader) && status.ballot == known.placed.ballot
         };
-        if !holds {
+        if !is_still_valid {
             self.known = None;
             self.report = None;
         }
@@ -141,8 +142,8 @@ impl Reasons {
         let Some((known, replica)) = self.known.as_mut().zip(node.replica()) else { return };
         let now = node.now();
         let second = Duration::from_secs(1);
-        let is_older = now >= known.heard + second;
-        if is_older {
+        let has_aged = now >= known.heard + second;
+        if has_aged {
             known.heard += second;
             known.placed.age_seconds = known.placed.age_seconds.saturating_add(1);
         }
@@ -155,7 +156,7 @@ impl Reasons {
             network.send(&to, PeerMessage::Sites(SiteMessage::Placed(known.placed)));
             (known.sent, known.sends_left) = (Some(now), known.sends_left.saturating_sub(1));
         }
-        if is_older {
+        if has_aged {
             self.update_report(node);
         }
     }

@@ -149,11 +149,13 @@ impl Survey {
         }
         self.ticked_at = now;
         self.sites.retain(|_, site| is_recent(Some(site.responded), now));
-        self.requesters.retain(|_, surveyed| now < *surveyed + REQUESTER_TTL);
+        self.requesters.retain(|_, forwarded_at| now < *forwarded_at + REQUESTER_TTL);
+
         if let Some((relay, leader)) = relay_and_leader(node) {
             let own = self.measure(leader, Some(relay), arrived, node, network);
             network.send(&[relay], PeerMessage::Sites(SiteMessage::Relayed(me, own)));
         }
+
         let Some(replica) = node.replica().filter(|it| it.is_leading()) else {
             self.last_clients.clear();
             return;
@@ -172,6 +174,7 @@ impl Survey {
             self.high_latency_at = None;
             return;
         }
+
         let is_near = |id: &NodeId| *id == me || distance(*id).is_some_and(|it| it < HIGH_LATENCY);
         let is_high_latency =
             governing.acceptors().filter(is_near).count() < governing.quorums().phase2();
@@ -243,14 +246,14 @@ impl Survey {
     ) -> Distances {
         let now = node.now();
         let all = node.replica().into_iter().flat_map(|it| proposers(it.governing()));
-        let mut others: Vec<NodeId> = all.filter(|id| *id != node.id()).collect();
+        let mut probed: Vec<NodeId> = all.filter(|id| *id != node.id()).collect();
         if let Some(relay) = relay {
-            others.retain(|id| ![leader, relay].contains(id));
-            others.push(relay);
+            probed.retain(|id| ![leader, relay].contains(id));
+            probed.push(relay);
         }
-        let own = self.own_distances(leader, &others, arrived, network, now);
-        self.tails.sent(&others, now);
-        network.send(&others, PeerMessage::Sites(SiteMessage::Probe(now.as_micros() as u64)));
+        let own = self.own_distances(leader, &probed, arrived, network, now);
+        self.tails.sent(&probed, now);
+        network.send(&probed, PeerMessage::Sites(SiteMessage::Probe(now.as_micros() as u64)));
         own
     }
 
@@ -285,12 +288,12 @@ impl Survey {
 
     pub(super) fn add(
         &mut self,
-        of: NodeId,
+        id: NodeId,
         distances: Distances,
         is_relayed: bool,
         now: Duration,
     ) {
-        let site = self.sites.entry(of).or_default();
+        let site = self.sites.entry(id).or_default();
         let load = Load { writes: distances.writes as f64, reads: distances.reads as f64 };
         site.loads.truncate(LOADS_MAX - 1);
         site.loads.push_front((now, load));

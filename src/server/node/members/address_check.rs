@@ -63,41 +63,41 @@ pub(super) fn unreached(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<ChangeProgress> {
-    // `now` is the current configuration, and `moves` is whether a node's address differs in
-    // `next`.
-    let now = node.newest()?;
+    let current = node.newest()?;
     // If the leader is the only node with a role, no other node has to reach it.
     if next.participants().eq([node.id()]) || planted!(NewAddressUnchecked) {
         return None;
     }
-    let moves =
-        |id: NodeId| now.member(id).map(|m| &m.address) != next.member(id).map(|m| &m.address);
+
+    let changes_address =
+        |id: NodeId| current.member(id).map(|m| &m.address) != next.member(id).map(|m| &m.address);
     // The leader normally assumes that its own address works, because some hosts cannot connect to
     // their own address. It tests that address only if some node's address changes.
-    let any_moves = next.participants().any(moves);
-    let see = |id: NodeId| {
+    let any_address_changes = next.participants().any(changes_address);
+    let live_member = |id: NodeId| {
         let member = next.member(id)?;
         let dialled = network.dialled_by(id);
         let peer = PeerAddress { id, name: member.name.clone(), address: member.address.clone() };
         // A dial-out node counts as present anyway, so its address is tested only if it changes.
-        let reach = if dialled.is_some() && !moves(id) {
+        let reach = if dialled.is_some() && !changes_address(id) {
             Reach::Unreached
-        } else if id == node.id() && !any_moves {
+        } else if id == node.id() && !any_address_changes {
             Reach::Reached
         } else {
-            let untried = if moves(id) { Reach::Unreached } else { Reach::Reached };
+            let untried = if changes_address(id) { Reach::Unreached } else { Reach::Reached };
             network.reach(&peer).unwrap_or(untried)
         };
         Some(LiveMember { id, member, reach, dialled })
     };
     let responsive =
         next.participants().filter(|id| *id == node.id() || network.responds(*id, node.now()));
-    let seen: Vec<LiveMember<'_>> = responsive.filter_map(see).collect();
+    let live: Vec<LiveMember<'_>> = responsive.filter_map(live_member).collect();
     // If the change gives a node a new address and that address works, allow the change even if
     // other addresses are still wrong.
-    if seen.iter().any(|it| moves(it.id) && it.reach == Reach::Reached) {
+    if live.iter().any(|it| changes_address(it.id) && it.reach == Reach::Reached) {
         return None;
     }
+
     // An acceptor that reports another log ID than the configuration lists has lost its log.
     let votes = |it: &LiveMember<'_>| {
         let reported = network.peers.peer(it.id).and_then(|peer| peer.votes_as);
@@ -113,47 +113,51 @@ pub(super) fn unreached(
     ];
     // Skip any requirement that would not be met even if all addresses worked. Other checks report
     // those cases.
-    let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, seen.iter())));
+    let needs = Vec::from_iter(needs.into_iter().filter(|need| is_met(need, live.iter())));
+
     // `unlinked_without` checks that the other nodes would stay connected if the leader failed.
     // Apply that check only if the change modifies an address or removes a live acceptor. Other
     // changes cannot break a connection, and the operator may need them to repair connectivity.
     let leaves = |id| network.responds(id, node.now()) && next.acceptors().all(|stays| stays != id);
-    let may_unlink = any_moves || now.acceptors().any(leaves);
-    let failure = match absent(&seen, &needs).or_else(|| unlinked(&seen, &needs, "")) {
+    let may_unlink = any_address_changes || current.acceptors().any(leaves);
+    let failure = match absent(&live, &needs).or_else(|| unlinked(&live, &needs, "")) {
         Some(failure) => failure,
-        None if may_unlink => unlinked_without(node.id(), &seen, &needs)?,
+        None if may_unlink => unlinked_without(node.id(), &live, &needs)?,
         None => return None,
     };
-    if seen.iter().any(|it| it.reach == Reach::Trying) {
+    if live.iter().any(|it| it.reach == Reach::Trying) {
         return Some(ChangeProgress::Waits("the leader is testing the addresses".to_owned()));
     }
     Some(ChangeProgress::Refused(failure))
 }
 
-fn is_met<'a>((_, needed, has): &Need<'_>, by: impl Iterator<Item = &'a LiveMember<'a>>) -> bool {
-    by.filter(|it| has(it)).count() >= *needed
+fn is_met<'a>(
+    (_, needed, counts): &Need<'_>,
+    members: impl Iterator<Item = &'a LiveMember<'a>>,
+) -> bool {
+    members.filter(|it| counts(it)).count() >= *needed
 }
 
 /// Returns a failure if a requirement is not met by the nodes that count as present.
-fn absent(seen: &[LiveMember<'_>], needs: &[Need<'_>]) -> Option<Failure> {
-    let present = || seen.iter().filter(|it| it.is_present());
-    let (what, _, has) = needs.iter().find(|need| !is_met(need, present()))?;
-    Some(refusal(what, seen.iter().filter(|it| has(it) && !it.is_present()).map(|it| it.member)))
+fn absent(live: &[LiveMember<'_>], needs: &[Need<'_>]) -> Option<Failure> {
+    let present = || live.iter().filter(|it| it.is_present());
+    let (what, _, counts) = needs.iter().find(|need| !is_met(need, present()))?;
+    Some(refusal(what, live.iter().filter(|it| counts(it) && !it.is_present()).map(|it| it.member)))
 }
 
 /// Returns a failure unless at least one proposer can connect to all the nodes that it needs in
 /// order to lead.
-fn unlinked(seen: &[LiveMember<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure> {
+fn unlinked(live: &[LiveMember<'_>], needs: &[Need<'_>], when: &str) -> Option<Failure> {
     let lacks = |leader: &LiveMember<'_>| {
-        needs.iter().find(|need| !is_met(need, seen.iter().filter(|it| leader.can_link(it))))
+        needs.iter().find(|need| !is_met(need, live.iter().filter(|it| leader.can_link(it))))
     };
-    let proposers = seen.iter().filter(|it| it.is_present() && it.member.roles.proposer.is_some());
+    let proposers = live.iter().filter(|it| it.is_present() && it.member.roles.proposer.is_some());
     // Collect each proposer's first unmet requirement. If any proposer has none, `?` returns
     // `None`.
     let lacking: Vec<_> = proposers.map(|it| Some((it, lacks(it)?))).collect::<Option<_>>()?;
-    let (proposer, (what, _, has)) = *lacking.first()?;
+    let (proposer, (what, _, counts)) = *lacking.first()?;
     let location = |it: &LiveMember<'_>| format!("{} at {}", it.member.name, it.member.address);
-    let apart = seen.iter().filter(|it| has(it) && !proposer.can_link(it));
+    let apart = live.iter().filter(|it| counts(it) && !proposer.can_link(it));
     let own = location(proposer);
     let apart = Vec::from_iter(apart.map(location)).join(", or ");
     let message = format!("there would be no {what}{when}: {own} has no link with {apart}");
@@ -166,11 +170,11 @@ fn unlinked(seen: &[LiveMember<'_>], needs: &[Need<'_>], when: &str) -> Option<F
 /// would be too few to run the cluster anyway.
 fn unlinked_without(
     leader: NodeId,
-    seen: &[LiveMember<'_>],
+    live: &[LiveMember<'_>],
     needs: &[Need<'_>],
 ) -> Option<Failure> {
     let others =
-        Vec::from_iter(seen.iter().filter(|it| it.id != leader && it.is_present()).cloned());
+        Vec::from_iter(live.iter().filter(|it| it.id != leader && it.is_present()).cloned());
     if !needs.iter().all(|need| is_met(need, others.iter())) {
         return None;
     }

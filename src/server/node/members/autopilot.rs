@@ -105,13 +105,13 @@ impl Autopilot {
         recorder: &mut Recorder,
     ) {
         let now = node.now();
-        let since = now.saturating_sub(self.evaluated_at);
-        if self.settings.mode == AutopilotMode::Off || since < POLL_INTERVAL {
+        let elapsed = now.saturating_sub(self.evaluated_at);
+        if self.settings.mode == AutopilotMode::Off || elapsed < POLL_INTERVAL {
             return;
         }
         self.evaluated_at = now;
-        if since > POLL_GAP_MAX {
-            self.silent_since.values_mut().for_each(|when| *when += since);
+        if elapsed > POLL_GAP_MAX {
+            self.silent_since.values_mut().for_each(|when| *when += elapsed);
         }
         let Some(replica) = node.replica() else { return };
         let leader = replica.status().leader;
@@ -171,19 +171,22 @@ impl Autopilot {
         let now = node.now();
         let configuration = replica.configurations().newest();
         let chosen = replica.status().chosen;
-        let seen = |id: NodeId| {
+        let view_of = |id: NodeId| {
             let peer = network.peers.peer(id);
             // The ID of the log with which the member should vote. If it reports another, it has
             // lost its log.
-            let due = configuration.member(id).and_then(|member| member.roles.acceptor);
-            let known = peer.and_then(|peer| peer.chosen).unwrap_or_default();
-            let is_here = id == node.id();
+            let configured_generation =
+                configuration.member(id).and_then(|member| member.roles.acceptor);
+            let peer_chosen = peer.and_then(|peer| peer.chosen).unwrap_or_default();
+            let is_me = id == node.id();
             MemberView {
                 silent: self.silent_since.get(&id).map(|since| now.saturating_sub(*since)),
-                votes: is_here
-                    || peer.and_then(|peer| peer.votes_as).is_none_or(|reported| reported == due),
-                lag: if is_here { 0 } else { chosen.0.saturating_sub(known.0) },
-                keeps_store: if is_here {
+                votes: is_me
+                    || peer
+                        .and_then(|peer| peer.votes_as)
+                        .is_none_or(|reported| reported == configured_generation),
+                lag: if is_me { 0 } else { chosen.0.saturating_sub(peer_chosen.0) },
+                keeps_store: if is_me {
                     node.applied.store().is_some()
                 } else {
                     peer.is_some_and(|peer| peer.keeps_store != Some(false))
@@ -192,7 +195,7 @@ impl Autopilot {
         };
         let view = View {
             configuration,
-            members: configuration.participants().map(|id| (id, seen(id))).collect(),
+            members: configuration.participants().map(|id| (id, view_of(id))).collect(),
             is_settled: replica.leads_in() == Some(configuration.number),
             is_changing: replica.is_changing(),
             replaced: self.last.as_ref().map(|(when, _)| now.saturating_sub(*when)),

@@ -214,21 +214,23 @@ fn successor(
 ) -> Result<NodeId, IdleReason> {
     let members = view.configuration.members();
     let zone = |member: &Member| settings.zones.get(&member.name);
-    let neighbours = |member: &Member| {
+    let acceptors_in_zone = |member: &Member| {
         let others = members.iter().filter(|(id, other)| {
             **id != dead && other.roles.acceptor.is_some() && zone(other) == zone(member)
         });
         others.count()
     };
-    let spare = |(id, member): (&NodeId, &Member)| {
+    let as_candidate = |(id, member): (&NodeId, &Member)| {
         let seen = view.members.get(id)?;
         let is_spare = member.roles.learner && member.roles.acceptor.is_none();
         let serves = seen.silent.is_none() && seen.keeps_store;
-        (is_spare && serves).then_some((seen.lag, neighbours(member), *id))
+        (is_spare && serves).then_some((seen.lag, acceptors_in_zone(member), *id))
     };
-    let spare: Vec<(u64, usize, NodeId)> = members.iter().filter_map(spare).collect();
+    let spare: Vec<(u64, usize, NodeId)> = members.iter().filter_map(as_candidate).collect();
     let ready = spare.iter().filter(|(lag, ..)| *lag <= view.window);
-    if let Some((.., learner)) = ready.min_by_key(|(_, neighbours, id)| (*neighbours, *id)) {
+    if let Some((.., learner)) =
+        ready.min_by_key(|(_, acceptors_in_zone, id)| (*acceptors_in_zone, *id))
+    {
         return Ok(*learner);
     }
     let name = |id| name(view.configuration, id);

@@ -21,19 +21,19 @@ pub(super) fn reason_to_refuse(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
-    let now = node.newest()?;
+    let current = node.newest()?;
     let responds = |id: NodeId| id == node.id() || network.responds(id, node.now());
     let gains_role = |(id, member): &(&NodeId, &Member)| {
-        let before = now.member(**id).map_or(Roles::default(), |member| member.roles);
+        let before = current.member(**id).map_or(Roles::default(), |member| member.roles);
         let Roles { acceptor, proposer, .. } = member.roles;
         (acceptor.is_some() && acceptor != before.acceptor)
             || (proposer.is_some() && before.proposer.is_none())
     };
     let mut promoted = next.members().iter().filter(gains_role);
     promoted
-        .find_map(|(id, member)| unready(*id, member, responds(*id), now, node, network))
+        .find_map(|(id, member)| unready(*id, member, responds(*id), current, node, network))
         .or_else(|| no_quorum(next, &responds, node, network))
-        .or_else(|| last_store(now, next, node, network))
+        .or_else(|| last_store(current, next, node, network))
         .or_else(|| no_successor(next, &responds))
 }
 
@@ -76,7 +76,7 @@ fn unready(
     id: NodeId,
     member: &Member,
     responds: bool,
-    now: &Configuration,
+    current: &Configuration,
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
@@ -86,7 +86,7 @@ fn unready(
     }
     let (lacks, window) = lag(id, node, network)?;
     let message = format!("{name} is {lacks} entries behind, and the limit is {window}");
-    let is_client = now.member(id).is_none_or(|member| member.roles.is_client());
+    let is_client = current.member(id).is_none_or(|member| member.roles.is_client());
     Some(refused(
         message,
         if is_client {
@@ -107,10 +107,10 @@ pub(super) fn new_voter_with_bad_disk(
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<String> {
-    let now = node.newest()?;
+    let current = node.newest()?;
     let has_bad_disk =
         |id: NodeId| network.peers.peer(id).is_some_and(|peer| peer.disk != DiskHealth::Healthy);
-    let mut promoted = next.voters().filter(|(id, generation)| !now.is_voter(*id, *generation));
+    let mut promoted = next.voters().filter(|(id, generation)| !current.is_voter(*id, *generation));
     let (faulty, _) = promoted.find(|(id, _)| has_bad_disk(*id))?;
     next.member(faulty).map(|member| member.name.clone())
 }
@@ -156,27 +156,28 @@ fn no_quorum(
 /// * At least one remaining learner responds, has a store, and is caught up.
 /// * Enough remaining learners have durably applied all entries that were truncated.
 fn last_store(
-    now: &Configuration,
+    current: &Configuration,
     next: &Configuration,
     node: &Node<impl World>,
     network: &Network<impl Peers>,
 ) -> Option<Failure> {
-    // `now` is the current configuration. The check applies only if it has a learner that `next`
-    // lacks.
-    let leaves = now.learners().find(|id| !next.keeps_store(*id))?;
-    let name = node.name(leaves);
+    // The check applies only if the change removes a learner.
+    let leaving = current.learners().find(|id| !next.keeps_store(*id))?;
+    let name = node.name(leaving);
     let has_store = |id: &NodeId| {
         if *id == node.id() {
             return node.applied.store().is_some();
         }
         // A learner may not have reported yet whether it has a store. If the membership has never
         // changed, assume that it does, because all initial learners start with a store.
-        let is_silent = network.peers.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
-        let has_one = network.peers.has_reported_store(*id) || (is_silent && now.number.0 == 1);
-        has_one && network.responds(*id, node.now())
+        let has_not_reported =
+            network.peers.peer(*id).is_none_or(|peer| peer.keeps_store.is_none());
+        let is_known_to_have_store =
+            network.peers.has_reported_store(*id) || (has_not_reported && current.number.0 == 1);
+        is_known_to_have_store && network.responds(*id, node.now())
     };
-    let staying = || next.learners().filter(|id| now.keeps_store(*id));
-    let is_disputed = network.copies.disputed.contains(&leaves);
+    let staying = || next.learners().filter(|id| current.keeps_store(*id));
+    let is_disputed = network.copies.disputed.contains(&leaving);
     let hint = |usual: &str| {
         if !is_disputed {
             return usual.to_owned();
@@ -187,6 +188,7 @@ fn last_store(
              the other learner instead, and correct the damaged values manually"
         )
     };
+
     if !staying().any(|id| has_store(&id) && lag(id, node, network).is_none()) {
         let message = format!(
             "{name} may have the only store: no other learner is responding and up to date"
@@ -196,6 +198,7 @@ fn last_store(
             hint("retry when another learner is running and has caught up"),
         ));
     }
+
     // The slot up to which the logs have been truncated.
     let dropped = network.copies.dropped(node);
     let (holding, lacking): (Vec<NodeId>, Vec<NodeId>) =

@@ -112,9 +112,10 @@ impl ContactList {
     /// Follows configuration changes, and sends the announcements that are due.
     pub(crate) fn tick(&mut self, node: &mut Node<impl World>, network: &mut Network<impl Peers>) {
         let newest = node.newest().map(|newest| newest.number);
-        let before =
-            std::mem::replace(&mut self.seen, newest).filter(|before| Some(*before) != newest);
-        if let (Some(before), Some(newest)) = (before, node.newest()) {
+        let before = std::mem::replace(&mut self.seen, newest);
+        if before != newest
+            && let (Some(before), Some(newest)) = (before, node.newest())
+        {
             network.peers.reconfigured(before, newest);
         }
         if newest != self.newest {
@@ -122,6 +123,7 @@ impl ContactList {
             let contacts = self.published.borrow().links.iter().map(|link| link.id).collect();
             network.peers.keep(&contacts);
         }
+
         let governing = node.replica().map(|replica| replica.governing().number);
         // Drop the store if this node has lost the learner role. Skip this if a newer configuration
         // is known to exist, because this node may be a learner in it.
@@ -129,6 +131,7 @@ impl ContactList {
             self.governing = governing;
             node.follow_roles();
         }
+
         let keeps_store = node.applied.store().is_some();
         if std::mem::replace(&mut self.keeps_store, keeps_store) != keeps_store {
             network.peers.announce_to_all();

@@ -45,7 +45,8 @@ impl Cooldown {
         random: impl FnOnce() -> u64,
     ) -> bool {
         if is_paused {
-            return now >= *self.paused_since.get_or_insert(now) + PAUSE_MIN || now < self.until;
+            let paused_since = *self.paused_since.get_or_insert(now);
+            return now >= paused_since + PAUSE_MIN || now < self.until;
         }
         let pause = self.paused_since.take().map(|since| now.saturating_sub(since));
         if let Some(pause) = pause.filter(|pause| *pause >= PAUSE_MIN) {

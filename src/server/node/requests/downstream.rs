@@ -159,7 +159,7 @@ impl Downstreams {
         for downstream in self.nodes.values_mut().filter(|c| c.principal == command.principal) {
             if let Operation::OpenSession { nonce } = &command.operation {
                 let awaits = downstream.session == SessionId::NONE && *nonce == downstream.nonce;
-                if let (Outcome::SessionOpened(id), true) = (outcome, awaits) {
+                if awaits && let Outcome::SessionOpened(id) = outcome {
                     downstream.session = id;
                     downstream.is_due = true;
                 }
@@ -259,10 +259,10 @@ impl Downstreams {
                     // This node has no store any more. The sender will fail over to another
                     // learner.
                     None
-                } else if let Some(kept) = self.views.get(&(from, token)) {
+                } else if let Some(pinned) = self.views.get(&(from, token)) {
                     // This listing has already pinned a view. Use that view even for a retry of the
                     // first page, so that all pages show the same revision.
-                    Some(match kept.view.with(|view| Arc::clone(view)) {
+                    Some(match pinned.view.with(|view| Arc::clone(view)) {
                         Some(view) => self.serve_lookup(from, position, &query, &view, now),
                         None => position.unreadable(true, VIEW_REVOKED),
                     })
@@ -280,8 +280,8 @@ impl Downstreams {
                         let ready = Arc::clone(&self.ready);
                         let deadline = now + timeout.min(TIMEOUT_MAX);
                         let reply = Box::new(move |allowed| {
-                            let awaited = ReadyLookup { from, position, query, allowed };
-                            ready.lock().unwrap_or_else(PoisonError::into_inner).push(awaited);
+                            let lookup = ReadyLookup { from, position, query, allowed };
+                            ready.lock().unwrap_or_else(PoisonError::into_inner).push(lookup);
                         });
                         push(requests, Read { deadline, reply });
                     }
@@ -296,8 +296,8 @@ impl Downstreams {
             StoreCall::Ask { .. } => None,
             StoreCall::AskTime => node.applied.store().map(report_time),
             StoreCall::Keep { token } => {
-                if let Some(kept) = self.views.get_mut(&(from, token)) {
-                    kept.until = kept.until.max(now + VIEW_TTL);
+                if let Some(pinned) = self.views.get_mut(&(from, token)) {
+                    pinned.until = pinned.until.max(now + VIEW_TTL);
                 }
                 None
             }
@@ -368,6 +368,7 @@ impl Downstreams {
                 self.send(from, response, network);
             }
         }
+
         let responses =
             std::mem::take(&mut *self.responses.lock().unwrap_or_else(|e| e.into_inner()));
         for (to, token, response) in responses {
@@ -375,6 +376,7 @@ impl Downstreams {
             self.send(to, response, network);
         }
         self.budget = ResponseBudget::default();
+
         for (id, downstream) in self.nodes.iter_mut().filter(|(_, node)| node.is_due) {
             downstream.is_due = false;
             let nonce = downstream.nonce;
@@ -398,9 +400,9 @@ impl Downstreams {
         let found = look_up(view, query);
         let is_list = matches!(query, Query::List { .. });
         if is_list && !found.ended {
-            let kept = self.views.contains_key(&(to, token));
+            let is_pinned = self.views.contains_key(&(to, token));
             let views = self.views.range((to, 0)..=(to, u64::MAX)).count();
-            if !kept && views >= VIEWS_MAX {
+            if !is_pinned && views >= VIEWS_MAX {
                 let why = "too many lists are being read through this node; try again shortly";
                 return position.unreadable(true, why);
             }
@@ -425,6 +427,7 @@ fn look_up(view: &StoreView, query: &Query) -> Found {
             let limit = usize::try_from(*limit).unwrap_or(usize::MAX).min(LISTED_MAX);
             let mut records = Vec::new();
             let mut bytes = 0;
+            // Read one extra row, to find out whether the listing continues.
             let rows = view.list(prefix, after.as_deref(), limit + 1);
             let count = rows.len();
             for (key, found) in rows.into_iter().take(limit) {

@@ -157,11 +157,13 @@ impl Transfers {
         let now = node.now();
         let Some((replica, effects)) = node.protocol() else { return };
         for (_, waiting) in self.waiting.rows_mut() {
-            let is_same = waiting.before.is_none() || waiting.before == replica.status().leader;
+            let has_same_leader =
+                waiting.before.is_none() || waiting.before == replica.status().leader;
             let due = waiting.sent_at + election_timeout * (RETRY_ELECTIONS << waiting.retries);
-            if is_same && waiting.retries < RETRIES_MAX && due <= now {
+            if has_same_leader && waiting.retries < RETRIES_MAX && due <= now {
                 (waiting.sent_at, waiting.retries) = (now, waiting.retries + 1);
-                let _may_succeed_later = replica.request_transfer(waiting.transfer.to, effects);
+                // An error is not final: the transfer may succeed later, or else it times out.
+                let _ = replica.request_transfer(waiting.transfer.to, effects);
             }
         }
     }

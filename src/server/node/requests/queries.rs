@@ -45,6 +45,7 @@ pub(crate) type Ticket = (u64, u64);
 
 /// A follow-up step that a reply callback leaves for the driver.
 pub(crate) enum FollowUp {
+    /// Pass the query to `Queries::route`.
     Route(Job),
     /// Run the query now: the store includes every write acknowledged before the query arrived.
     Serve(Job),
@@ -52,9 +53,7 @@ pub(crate) enum FollowUp {
     /// ticket.
     SpaceChecked(Ticket, Result<(), RequestError>),
     /// The read started by `clear_window` has finished.
-    Cleared {
-        has_response: bool,
-    },
+    Cleared { has_response: bool },
 }
 
 #[derive(Clone, Default)]
@@ -188,7 +187,7 @@ impl Queries {
         upstream: &mut Upstream,
     ) {
         let Some(store) = node.applied.store() else { return self.forward(job, node, upstream) };
-        let is_linearizable = match job.query.request.properties().effect {
+        let consistency = match job.query.request.properties().effect {
             // If the local store shows that the caller may renew the lease, skip the read index,
             // even though the store may be stale. The `renewals` module does the same. With a read
             // index, the renewal might have to wait until an expensive write has been applied.
@@ -199,7 +198,8 @@ impl Queries {
             Effect::Read(consistency) | Effect::Query(consistency) => consistency,
             Effect::Stream(scan) => scan.consistency,
             Effect::Write { .. } | Effect::Watch(_) | Effect::Renew(_) => Consistency::Local,
-        } == Consistency::Linearizable;
+        };
+        let is_linearizable = consistency == Consistency::Linearizable;
         // The query may need a revision that this store has not reached. The store may just be
         // lagging, so it must catch up before it refuses the query.
         let may_lag = job.query.revisions().is_some_and(|(_, highest)| store.revision() < highest);

@@ -216,17 +216,18 @@ impl Reads {
                 Request::History(_) => Some(0),
                 _ => job.query.revisions().map(|(lowest, _)| lowest),
             };
-            let own = lowest.map_or_else(|| view.without_history(), |lowest| view.since(lowest));
+            let read_view =
+                lowest.map_or_else(|| view.without_history(), |lowest| view.since(lowest));
             let control = Arc::new(Control::default());
             self.running.push(Running {
                 caller: job.caller.clone(),
                 began: node.now(),
                 deadline: job.deadline,
-                first_revision: own.history().get(0).map(|change| change.revision),
+                first_revision: read_view.history().get(0).map(|change| change.revision),
                 control: Arc::clone(&control),
             });
-            let own = OldView::new(own, Some(view.rows().origin()));
-            node.offload_gently(Box::new(move || run(job, own, control)));
+            let read_view = OldView::new(read_view, Some(view.rows().origin()));
+            node.offload_gently(Box::new(move || run(job, read_view, control)));
         }
     }
 

@@ -92,7 +92,8 @@ impl Renewals {
         Depth::new("renewals waiting", self.unsent.len(), WAITING_MAX)
     }
 
-    /// Queues a renewal for the next batch. A client without a scope may renew any lease.
+    /// Queues a renewal for the next batch. A client with unrestricted permissions (no `scope`) may
+    /// renew any lease.
     pub(crate) fn push(&mut self, lease: LeaseId, job: Job, store: &Store<MemoryEngine>) {
         let Job { caller, deadline, reply, .. } = job;
         if planted!(RenewalFromMemory) && store.lease(lease).is_some() {
@@ -131,21 +132,26 @@ impl Renewals {
         };
         let retry = node.resend_after(retry);
         let is_new_leader = self.leadership.replace(leadership) != Some(leadership);
+
         while !self.unsent.is_empty() && self.can_add_batch(node.now()) {
             let waiting = self.unsent.drain(..self.unsent.len().min(BATCH_LEASES_MAX)).collect();
             self.last_batch += 1;
             self.last_batch_made = node.now();
             self.batches.insert(self.last_batch, Batch { waiting, made: node.now(), tried: None });
         }
+
         let incarnation = *self.incarnation.get_or_insert_with(|| node.random());
         let now = node.now();
         for (number, Batch { waiting, tried, .. }) in &mut self.batches {
             if is_new_leader || tried.is_none_or(|tried| tried + retry <= now) {
                 *tried = Some(now);
-                let allowed = waiting.iter().filter(|one| one.unchecked.is_none());
-                let leases =
-                    allowed.map(|one| one.lease).collect::<BTreeSet<_>>().into_iter().collect();
-                let deadline = waiting.iter().map(|one| one.deadline).max().unwrap_or(now);
+                let allowed = waiting.iter().filter(|pending| pending.unchecked.is_none());
+                let leases = allowed
+                    .map(|pending| pending.lease)
+                    .collect::<BTreeSet<_>>()
+                    .into_iter()
+                    .collect();
+                let deadline = waiting.iter().map(|pending| pending.deadline).max().unwrap_or(now);
                 let renewal = Renewal { batch: (incarnation, *number), leases };
                 node.propose(0, encode_renewal(&renewal, deadline.saturating_sub(now)));
             }

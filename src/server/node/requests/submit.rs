@@ -133,9 +133,9 @@ impl ProposalQueue {
             self.requests.clear_sequences();
         }
         let nonce = self.session.nonce();
-        let found = store.session_of(self.session.principal(), nonce);
-        match (self.session.id(), found) {
-            (Some(id), Some(found)) if found == id => {
+        let stored_id = store.session_of(self.session.principal(), nonce);
+        match (self.session.id(), stored_id) {
+            (Some(id), Some(stored_id)) if stored_id == id => {
                 let outcome = |sequence| {
                     let outcome = store.kept_outcome(self.session.principal(), id, sequence)?;
                     Some((sequence, outcome))
@@ -258,29 +258,31 @@ impl ProposalQueue {
         let Some(waiting) = waiting else { return };
         let was_sent = waiting.attempts > 0;
         let Some(session) = self.session_for_write(was_sent, node) else { return };
+
         let leaderless = node.replica().is_some_and(|replica| replica.passes_on_to().is_none());
         let Some(waiting) = self.requests.writes.get_mut(&token) else { return };
         waiting.awaits_election = leaderless;
         waiting.tried = Some(now);
         waiting.first_tried.get_or_insert(now);
         waiting.attempts += 1;
+
         let request_id = waiting.write.scoped_id();
-        let left = waiting.propose_by().saturating_sub(now);
-        let left = if was_sent { left } else { self.late.shorten(left) };
+        let time_left = waiting.propose_by().saturating_sub(now);
+        let time_left = if was_sent { time_left } else { self.late.shorten(time_left) };
         let requester = requester_in_log(&waiting.write);
         let operation = waiting.write.operation.clone();
         // The leader proposes an exclusive write only after the previous one has been applied.
-        let goes_alone = waiting.demand.fills_window();
-        let has_dates = node.applied.writable_version() >= LATE_WRITES_VERSION;
-        let sent_after = if has_dates { waiting.write.sent_after } else { None };
+        let is_exclusive = waiting.demand.fills_window();
+        let supports_sent_after = node.applied.writable_version() >= LATE_WRITES_VERSION;
+        let sent_after = if supports_sent_after { waiting.write.sent_after } else { None };
         let sequence = match waiting.sequence {
             Some(sequence) if !planted!(RetryIsNew) => sequence,
             _ => self.session.issue(),
         };
         self.requests.set_sequence(token, sequence);
         let command = self.session.command(session, sequence, requester, request_id, operation);
-        let command = encode_dated_command(&command, Some(left), sent_after);
-        node.propose(token, if goes_alone { mark_exclusive(command) } else { command });
+        let command = encode_dated_command(&command, Some(time_left), sent_after);
+        node.propose(token, if is_exclusive { mark_exclusive(command) } else { command });
     }
 
     /// Requests one read index for all reads that arrived since the last call.

@@ -71,13 +71,14 @@ impl UpkeepTimer {
         let now = node.now();
         let store = node.applied.store();
         // The interval between tick entries, or `None` if nothing can expire.
-        let every = match store {
+        let tick_interval = match store {
             Some(store) if store.has_lease_due(node.time()) => Some(Duration::ZERO),
             Some(store) if store.leases().count > 0 => Some(LEASE_TICK_INTERVAL),
             Some(store) if store.has_sessions() => Some(TICK_INTERVAL),
             Some(_) => None,
             None => Some(NO_STORE_TICK_INTERVAL),
         };
+        // The next maintenance command to propose, if any is needed.
         let upkeep = store.and_then(|store| match history {
             _ if !node.applied.is_version_reported() => {
                 Some(Upkeep::Version(store.cluster_version()))
@@ -89,13 +90,15 @@ impl UpkeepTimer {
             None => (needs_memory_of_ids && store.has_old_request_ids(store.time()))
                 .then_some(Upkeep::DropRequestIds),
         });
-        let is_due = |every| node.stamped().is_none_or(|stamped| now >= stamped + every);
-        if every.is_some_and(is_due)
+
+        let is_tick_due = |interval| node.stamped().is_none_or(|stamped| now >= stamped + interval);
+        if tick_interval.is_some_and(is_tick_due)
             && !planted!(NoTicks)
             && let Some((replica, _)) = node.protocol()
         {
             replica.propose_tick();
         }
+
         // If no slot has been applied since the last proposal, wait longer before retrying. The
         // cluster is making no progress, so repeated proposals would only pile up in the leader's
         // queue.

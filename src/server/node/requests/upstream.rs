@@ -83,7 +83,7 @@ const POLLS_MAX: usize = 16 * 1024;
 /// `POLL_BYTES` of its keys. Resending many such watches could otherwise saturate the link.
 const POLL_BYTES: usize = 256;
 
-/// The permits for forwarded watches.
+/// The permits for forwarded watches, whose requests for events are also called polls.
 struct Polls(Arc<Pool>);
 
 impl Default for Polls {
@@ -179,9 +179,11 @@ pub(crate) struct Upstream {
     base: u64,
     /// The current upstream.
     id: Option<NodeId>,
+    /// When the upstream was last polled for the outcomes of writes.
     polled: Option<Duration>,
     /// How long the upstream has left polls unanswered.
     silence: Stopwatch,
+    /// The silence timeout, before the lower bound `SILENCE_TIMEOUT` is applied.
     timeout: Duration,
     lookups: Table<Forwarded>,
     polls: Polls,
@@ -240,17 +242,19 @@ impl Upstream {
     /// continue a listing are ignored, because no other upstream could serve them.
     fn is_stuck(&self, limit: Duration, now: Duration) -> bool {
         let limit = limit * 2_u32.pow(self.stuck.min(STUCK_DOUBLINGS_MAX));
-        let waited = |since: Duration| now.saturating_sub(since) > limit;
-        let waits = |waiting: &Forwarded| {
+        let is_overdue = |since: Duration| now.saturating_sub(since) > limit;
+        let is_lookup_stuck = |waiting: &Forwarded| {
             let needs_leader = !matches!(waiting.wanted, Wanted::Page { linearizable: false, .. });
-            let mut floor = if needs_leader { self.leaderless } else { Duration::ZERO };
+            // Do not count the time without a leader. For an expensive request, also do not count
+            // the time before the upstream last responded to a probe.
+            let mut not_before = if needs_leader { self.leaderless } else { Duration::ZERO };
             if waiting.may_take_long() {
-                floor = floor.max(self.probes.responded);
+                not_before = not_before.max(self.probes.responded);
             }
-            waiting.page == 0 && waiting.sent.is_some_and(|sent| waited(sent.max(floor)))
+            waiting.page == 0 && waiting.sent.is_some_and(|sent| is_overdue(sent.max(not_before)))
         };
-        self.unsettled.is_some_and(|since| waited(since.max(self.leaderless)))
-            || self.lookups.values().any(|it| waits(it))
+        self.unsettled.is_some_and(|since| is_overdue(since.max(self.leaderless)))
+            || self.lookups.values().any(|it| is_lookup_stuck(it))
     }
 
     /// If a client's read is slow, returns a trivial read to send to the upstream. If the upstream
@@ -331,6 +335,7 @@ impl Upstream {
         {
             return;
         }
+
         let awaits_outcomes = !has_store && !proposals.requests.writes.is_empty();
         let now = node.now();
         self.keep_views(now, network);
@@ -346,6 +351,7 @@ impl Upstream {
             self.silence.pause(now);
             return;
         }
+
         if awaits_outcomes || !self.protects_listing(now) {
             self.choose(node, network);
         }
@@ -409,16 +415,18 @@ impl Upstream {
             // store since, and the message that announced it may have been lost.
             learners = newest.learners().filter(|id| *id != node.id()).collect();
         }
+
         // Leave a disconnected or stuck upstream only if another learner is connected.
-        let better =
+        let has_alternative =
             |upstream| learners.iter().any(|id| *id != upstream && link(*id) == Some(true));
         let is_stuck = self.check_stuck(network.election_timeout(), now);
-        let broken = |upstream| link(upstream) == Some(false);
+        let is_disconnected = |upstream| link(upstream) == Some(false);
         if self.id.is_some_and(|upstream| {
-            !silent && !((broken(upstream) || is_stuck) && better(upstream))
+            !silent && !((is_disconnected(upstream) || is_stuck) && has_alternative(upstream))
         }) {
             return;
         }
+
         // The first choice depends on this node's id, to spread the load over the learners. After a
         // failure, the failed upstream is tried last.
         let start = match self.id {
@@ -430,9 +438,10 @@ impl Upstream {
             .collect::<Vec<_>>();
         // Move on from a silent upstream even if no other learner appears connected, because the
         // connection states may be out of date.
-        let is_apt = |id: NodeId| !silent || Some(id) != self.id;
-        let connected = rotated.iter().find(|id| link(**id) == Some(true) && is_apt(**id));
+        let is_eligible = |id: NodeId| !silent || Some(id) != self.id;
+        let connected = rotated.iter().find(|id| link(**id) == Some(true) && is_eligible(**id));
         let next = connected.or(rotated.first()).copied();
+
         if silent {
             self.timeout = (timeout * 2).min(SILENCE_TIMEOUT_MAX);
         } else if is_stuck {
@@ -460,8 +469,8 @@ impl Upstream {
     }
 
     fn on_found(&mut self, token: u64, found: Found, proposals: &mut ProposalQueue) {
-        // A peer of 0.6.0 also responds to a query with `Found`, until it has dialled this node and
-        // knows its protocol. The query then stays pending, and is sent again.
+        // A peer that runs release 0.6.0 also responds to a query with `Found`, until it has
+        // learned this node's protocol version. The query then stays pending, and is sent again.
         let is_page = |waiting: &Forwarded| matches!(waiting.wanted, Wanted::Page { .. });
         if self.lookups.get(&token).is_some_and(|it| is_page(it))
             && let Some(Wanted::Page { reply, linearizable, .. }) =

@@ -97,15 +97,16 @@ impl WaitingWrite {
         let doublings = self.attempts.saturating_sub(1).min(RETRY_DOUBLINGS_MAX);
         let doublings = if planted!(ForwardedTwiceAtOnce) { 0 } else { doublings };
         let waited = now.saturating_sub(tried);
-        self.delivery = self.delivery.filter(|(of, _)| *of == tried);
+        self.delivery = self.delivery.filter(|(submitted, _)| *submitted == tried);
         // The send queue is empty, so record a large write as delivered. Wait one tick before doing
         // so, because a write that was just submitted may not have entered the queue yet.
         if self.demand.bytes >= BULK_BYTES && waited > TICK {
-            let most = DELIVERY_PER_BYTE_MAX * self.demand.bytes as u32;
-            self.delivery.get_or_insert((tried, waited.min(most)));
+            let delivery_max = DELIVERY_PER_BYTE_MAX * self.demand.bytes as u32;
+            self.delivery.get_or_insert((tried, waited.min(delivery_max)));
         }
-        let passing_on = self.delivery.map_or(Duration::ZERO, |(_, took)| took * (1 + copies));
-        waited >= passing_on.max(timeout * (1 << doublings))
+        let replication_time =
+            self.delivery.map_or(Duration::ZERO, |(_, took)| took * (1 + copies));
+        waited >= replication_time.max(timeout * (1 << doublings))
     }
 
     /// Returns whether more than half of the write's timeout has passed.
@@ -115,8 +116,11 @@ impl WaitingWrite {
 
     /// Returns the latest time at which the write may be proposed.
     pub(super) fn propose_by(&self) -> Duration {
-        let named = self.write.request_id.as_ref().map(|_| ID_WRITE_AGE_MAX);
-        named.map_or(self.write.deadline, |within| self.write.deadline.min(self.arrived + within))
+        if self.write.request_id.is_some() {
+            self.write.deadline.min(self.arrived + ID_WRITE_AGE_MAX)
+        } else {
+            self.write.deadline
+        }
     }
 
     /// Returns whether the write has a request id and is older than `ID_WRITE_AGE_MAX`.
@@ -232,9 +236,9 @@ impl Requests {
 
     /// Returns whether a write arriving now would probably be held too long to meet its deadline.
     pub(super) fn would_be_late(&self, write: &Write, now: Duration) -> bool {
-        let longest =
+        let oldest_held =
             self.held.first_of(write.caller.lane()).and_then(|held| self.writes.get(&held.token));
-        let waited = longest.map(|held| now.saturating_sub(held.arrived));
+        let waited = oldest_held.map(|held| now.saturating_sub(held.arrived));
         is_limited(write)
             && waited.is_some_and(|waited| now + waited + self.window.needed() > write.deadline)
     }
@@ -397,7 +401,8 @@ impl Requests {
     /// Marks a group of reads as submitted. Returns false if the group is no longer pending.
     pub(super) fn try_reads(&mut self, token: u64, now: Duration) -> bool {
         let Some(group) = self.read_groups.get_mut(&token) else { return false };
-        (group.tried, group.first_tried) = (Some(now), group.first_tried.or(Some(now)));
+        group.tried = Some(now);
+        group.first_tried.get_or_insert(now);
         true
     }
 
@@ -425,8 +430,9 @@ impl Requests {
     /// them. A write that was submitted only under an earlier session stays pending, because it is
     /// known not to have been executed (see [`Requests::clear_sequences`]).
     pub(super) fn take_submitted(&mut self) -> Vec<WaitingWrite> {
-        let is_out = |waiting: &WaitingWrite| waiting.attempts > 0 && waiting.sequence.is_some();
-        let tokens = self.writes.tokens(is_out);
+        let is_submitted =
+            |waiting: &WaitingWrite| waiting.attempts > 0 && waiting.sequence.is_some();
+        let tokens = self.writes.tokens(is_submitted);
         tokens.into_iter().filter_map(|token| self.take_write(token)).collect()
     }
 

@@ -21,7 +21,7 @@ const COPY_BYTES_MIN: u64 = 16 << 10;
 /// The unread changes that one compaction has removed.
 struct Removed {
     changes: History,
-    /// The first revision that the compaction has left.
+    /// The first revision that remained in the history after the compaction.
     end: u64,
     bytes: u64,
     /// When the changes are dropped. It is set on the next tick.
@@ -36,7 +36,8 @@ pub(super) struct CompactedChanges {
 }
 
 impl CompactedChanges {
-    /// If `history` was compacted, keeps its changes from the revision that `unread` returns.
+    /// If `history` was compacted since the last call, copies the removed changes that a watch may
+    /// still need. `unread` returns the lowest revision that some watch has not read.
     #[inline]
     pub(super) fn follow(&mut self, history: &History, unread: impl FnOnce() -> u64) {
         let before = std::mem::replace(&mut self.first, history.first());
@@ -68,6 +69,6 @@ impl CompactedChanges {
         let is_kept = query.from.revision >= changes.first();
         let runs = SortedRuns::default();
         let mut order = KeyOrder::default();
-        is_kept.then(|| changes.events(&query, &runs, &mut order).ok())?
+        if is_kept { changes.events(&query, &runs, &mut order).ok() } else { None }
     }
 }

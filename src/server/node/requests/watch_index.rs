@@ -47,6 +47,10 @@ impl Span {
 
 type Tree = Option<Box<Node>>;
 
+/// The indexes into `Node::children`. The opposite of `side` is `1 - side`.
+const LEFT: usize = 0;
+const RIGHT: usize = 1;
+
 struct Node {
     span: Arc<Span>,
     /// The span with the greatest end in this subtree.
@@ -63,7 +67,7 @@ fn height(tree: &Tree) -> u8 {
 impl Node {
     /// Recomputes `height` and `furthest` from the children.
     fn update(&mut self) {
-        self.height = 1 + height(&self.children[0]).max(height(&self.children[1]));
+        self.height = 1 + height(&self.children[LEFT]).max(height(&self.children[RIGHT]));
         let mut furthest = &self.span;
         for child in self.children.iter().flatten() {
             if furthest.end.as_ref().is_some_and(|end| child.furthest.ends_after(end)) {
@@ -92,7 +96,7 @@ impl Node {
             self.update();
             return self;
         }
-        let side = usize::from(right > left);
+        let side = if right > left { RIGHT } else { LEFT };
         self.children[side] = self.children[side].take().map(|child| {
             let leans_inwards = height(&child.children[1 - side]) > height(&child.children[side]);
             if leans_inwards { child.lift(1 - side) } else { child }
@@ -102,11 +106,11 @@ impl Node {
 
     /// Removes the leftmost span, and returns it together with the remaining tree.
     fn without_first(mut self: Box<Node>) -> (Arc<Span>, Tree) {
-        let Some(left) = self.children[0].take() else {
-            return (self.span, self.children[1].take());
+        let Some(left) = self.children[LEFT].take() else {
+            return (self.span, self.children[RIGHT].take());
         };
         let (first, rest) = left.without_first();
-        self.children[0] = rest;
+        self.children[LEFT] = rest;
         (first, Some(self.balanced()))
     }
 }
@@ -116,7 +120,7 @@ fn with(tree: Tree, span: Arc<Span>) -> Box<Node> {
         let furthest = Arc::clone(&span);
         return Box::new(Node { span, furthest, height: 1, children: [None, None] });
     };
-    let side = usize::from(span.order(&node.span).is_gt());
+    let side = if span.order(&node.span).is_gt() { RIGHT } else { LEFT };
     node.children[side] = Some(with(node.children[side].take(), span));
     node.balanced()
 }
@@ -125,10 +129,10 @@ fn without(tree: Tree, span: &Span) -> Tree {
     let mut node = tree?;
     let order = span.order(&node.span);
     if order.is_eq() {
-        let Some(right) = node.children[1].take() else { return node.children[0].take() };
-        (node.span, node.children[1]) = right.without_first();
+        let Some(right) = node.children[RIGHT].take() else { return node.children[LEFT].take() };
+        (node.span, node.children[RIGHT]) = right.without_first();
     } else {
-        let side = usize::from(order.is_gt());
+        let side = if order.is_gt() { RIGHT } else { LEFT };
         node.children[side] = without(node.children[side].take(), span);
     }
     Some(node.balanced())

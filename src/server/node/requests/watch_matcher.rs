@@ -102,7 +102,9 @@ impl Matcher {
 
     /// Forgets all watches, and resumes matching after `revision`.
     pub(super) fn restart(&mut self, revision: u64) {
-        (self.matched, self.seen, self.begun) = (revision, revision, None);
+        self.matched = revision;
+        self.seen = revision;
+        self.begun = None;
         self.index = Index::default();
         self.future.clear();
         self.backlog.clear();
@@ -112,7 +114,8 @@ impl Matcher {
 
     /// Returns true if matching of `revision` has not begun yet.
     pub(super) fn is_before(&self, revision: u64) -> bool {
-        revision > self.matched + u64::from(self.begun.is_some())
+        let last_begun = if self.begun.is_some() { self.matched + 1 } else { self.matched };
+        revision > last_begun
     }
 
     /// Registers a watch, to be woken by the first change to its keys at or after `revision`.
@@ -143,7 +146,8 @@ impl Matcher {
         match self.backlog.back_mut() {
             // The current history still has the newest clone's unmatched changes, so replace it.
             Some(newest) if newest.first >= history.first() => {
-                (newest.history, newest.last) = (history.clone(), revision);
+                newest.history = history.clone();
+                newest.last = revision;
             }
             _ => self.backlog.push_back(Unmatched {
                 history: history.clone(),
@@ -183,21 +187,25 @@ impl Matcher {
     fn advance(&mut self, history: &History, last: u64) -> bool {
         let mut at = Position { revision: self.matched + 1, offset: self.begun.unwrap_or(0) };
         let start = history.index_at(at);
-        let mut before = start.checked_sub(1).and_then(|index| history.get(index));
+        let mut previous = start.checked_sub(1).and_then(|index| history.get(index));
         for change in history.from(start) {
             if change.revision > at.revision {
-                (at, self.matched) = (Position::at(change.revision), change.revision - 1);
+                at = Position::at(change.revision);
+                self.matched = change.revision - 1;
                 self.begun = None;
             }
             if !self.match_key(&change.key, at) {
                 return false;
             }
-            let ascends = at.offset > 0 && before.is_some_and(|before| before.key <= change.key);
+            let ascends =
+                at.offset > 0 && previous.is_some_and(|previous| previous.key <= change.key);
             self.runs.record(at, ascends);
             at.offset += 1;
-            (before, self.begun) = (Some(change), Some(at.offset));
+            previous = Some(change);
+            self.begun = Some(at.offset);
         }
-        (self.matched, self.begun) = (last, None);
+        self.matched = last;
+        self.begun = None;
         true
     }
 

@@ -96,7 +96,10 @@ impl Queue {
     }
 
     fn next(&mut self) -> Option<u64> {
-        let id = self.budget.is_left().then(|| self.ids.pop_if(|_| true))??;
+        if !self.budget.is_left() {
+            return None;
+        }
+        let id = self.ids.pop_if(|_| true)?;
         self.budget.spend(WATCH_WORK);
         Some(id)
     }
@@ -194,7 +197,8 @@ impl Cursor {
         if let Progress::Quiet(revision) = self.progress {
             matcher.remove(&self.span, revision);
         }
-        (self.given, self.progress) = (given, Progress::Behind(given));
+        self.given = given;
+        self.progress = Progress::Behind(given);
     }
 
     /// Responds to the poll if there are events or it has timed out. Returns the work done.
@@ -212,6 +216,7 @@ impl Cursor {
         let mut work = 0;
         if let Some(from) = self.behind() {
             let reading = EventQuery { keys, previous: self.previous, from, last };
+            // Read from the copy of recently compacted changes if it covers this position.
             let kept = self.began_in_history.then(|| compacted.events(&reading)).flatten();
             let read = || history.events(&reading, &matcher.runs, &mut matcher.order);
             (page, work) = match kept.map_or_else(read, Ok) {
@@ -228,6 +233,7 @@ impl Cursor {
                 work += WATCH_WORK * key_work(keys.start());
             }
         }
+
         let has_more = page.next < end;
         if !page.events.is_empty() && !has_more {
             self.cooldown_end = throttle.count_response(now);
@@ -320,6 +326,7 @@ impl Watches {
             return reply(Err(error));
         }
         let cursor = self.cursors.get_mut(&poll.watcher).expect("the cursor is open");
+        // The new poll supersedes any poll of this watch that is still pending.
         cursor.release(now);
         if cursor.given != poll.from {
             cursor.rewind(poll.from, &mut self.matcher);
@@ -327,8 +334,9 @@ impl Watches {
         }
         cursor.began_in_history |= poll.from.revision >= store.history().first();
         cursor.until = deadline.min(now.saturating_add(Duration::from_millis(poll.wait_millis)));
-        (cursor.previous, cursor.reply, cursor.connection) =
-            (poll.previous, Some(reply), connection);
+        cursor.previous = poll.previous;
+        cursor.reply = Some(reply);
+        cursor.connection = connection;
         let is_first = self.ready.ids.is_empty();
         cursor.enqueue(&mut self.ready);
         if is_first {
@@ -382,6 +390,7 @@ impl Watches {
         let history = store.history();
         let revision = store.revision();
         let seen = self.matcher.seen();
+        // After a compaction, keep the changes from the lowest revision that any watch needs.
         self.compacted.follow(history, || {
             let behind = self.cursors.values().filter_map(|it| Some(it.behind()?.revision));
             let unmatched = self.cursors.first_key_value().map(|_| self.matcher.matched() + 1);
@@ -443,7 +452,9 @@ impl Watches {
         while self.throttle.cooling.first().is_some_and(|(until, _)| *until <= now) {
             let cooled =
                 self.throttle.cooling.pop_first().and_then(|(_, id)| self.cursors.get_mut(&id));
-            cooled.into_iter().for_each(|cursor| cursor.enqueue(&mut self.ready));
+            if let Some(cursor) = cooled {
+                cursor.enqueue(&mut self.ready);
+            }
         }
         self.serve_queues(store.history(), now);
         (self.matcher.budget, self.ready.budget, self.far_behind.budget) = Default::default();
@@ -524,6 +535,9 @@ impl Watches {
             self.refuse(no_leader, now);
         }
         let history = store.history();
+
+        // A watch is lagging if it has not read past the newest change that is older than
+        // `LAGGING_FROM`.
         let old = history.partition(|_, change| change.time.0 + LAGGING_FROM < store.time().0);
         let newest_old = old.checked_sub(1).and_then(|index| history.get(index));
         self.lagging = 0;
@@ -537,7 +551,9 @@ impl Watches {
                 cursor.enqueue(&mut self.ready);
             }
             let next = cursor.behind().zip(newest_old);
-            self.lagging += usize::from(next.is_some_and(|(at, old)| at.revision <= old.revision));
+            if next.is_some_and(|(at, old)| at.revision <= old.revision) {
+                self.lagging += 1;
+            }
         }
         self.serve_queues(history, now);
     }

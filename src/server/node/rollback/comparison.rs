@@ -1,5 +1,5 @@
 //! Compares this node's chosen entries with those of its peers, so that the cluster never serves
-//! two histories.
+//! two *histories*: logs in which the same slot holds different chosen entries.
 //!
 //! Two nodes compare when they connect, when one of them campaigns, and every few seconds. Until a
 //! peer is known to agree, this node holds back the messages from which it would learn entries or
@@ -62,7 +62,7 @@ pub(crate) struct Histories {
 /// How a peer's message depends on the peer's history.
 struct Reliance {
     from: NodeId,
-    /// The last slot that the message presents as chosen, or 0 if this node takes nothing from it.
+    /// The last slot that the message claims to be chosen, or 0 if it does not rely on any entry.
     slot: Slot,
     /// The sender's ballot, if the sender campaigns or leads.
     ballot: Option<Ballot>,
@@ -194,17 +194,22 @@ impl Histories {
         if peer.is_excluded() {
             return None;
         }
-        // The comparison with a candidate runs during its election, so it delays no failover.
+
+        // Compare as soon as the peer campaigns under a new ballot. The comparison then overlaps
+        // with the election, and does not delay the failover.
         if ballot.is_some_and(|ballot| peer.observe_ballot(ballot, last)) && peer.agreed < last {
             request(from, peer, node, network);
         }
-        // Entries that came from one peer must be compared with the next peer before it adds more.
+        // If this peer replaces another as the source of new entries, it must first agree with all
+        // entries that this node has so far.
         if slot > last && offers_entries(&event) && self.source.replace(from) != Some(from) {
             peer.meet(last);
         }
+
         if peer.agrees_up_to(slot) {
             return Some(event);
         }
+        // A peer that is not known to support comparisons is assumed to agree.
         if !network.supports(from, HISTORIES_PROTOCOL) {
             peer.agreed = last;
             return Some(event);
@@ -276,27 +281,29 @@ impl Histories {
         let Some(members) = node.newest() else { return };
         let is_majority = |count: usize| count > members.quorums().acceptors() / 2;
         let acceptors = || members.acceptors().filter_map(|id| self.peers.get(&id));
-        let against = || acceptors().filter_map(PeerHistory::differs_at);
+        let differences = || acceptors().filter_map(PeerHistory::differs_at);
         if let Standing::Stopped(slot) = &mut self.standing {
-            *slot = against().fold(*slot, Slot::min);
+            *slot = differences().fold(*slot, Slot::min);
             return;
         }
-        if let Some(slot) = against().min()
-            && is_majority(against().count())
+        if let Some(slot) = differences().min()
+            && is_majority(differences().count())
         {
             self.standing = Standing::Stopped(slot);
             return;
         }
-        // An acceptor that has not reached the slot agrees with both sides, so it counts for none.
-        let own = usize::from(members.acceptors().any(|id| id == node.id()));
+
+        // An acceptor that has not reached the slot fits both histories, so it counts for neither.
+        let own_vote = usize::from(members.acceptors().any(|id| id == node.id()));
         let has_majority = |slot: Slot| {
             let agreeing = acceptors().filter(|peer| !peer.is_excluded() && peer.agreed >= slot);
-            is_majority(own + agreeing.count())
+            is_majority(own_vote + agreeing.count())
         };
         let rivals = self.peers.values().filter(|peer| peer.stopped_at.is_none());
-        let open = rivals.filter_map(PeerHistory::differs_at).filter(|slot| !has_majority(*slot));
+        let undecided =
+            rivals.filter_map(PeerHistory::differs_at).filter(|slot| !has_majority(*slot));
         let before = self.standing;
-        self.standing = open.min().map_or(Standing::Serving, Standing::Undecided);
+        self.standing = undecided.min().map_or(Standing::Serving, Standing::Undecided);
         if before == Standing::Serving && self.standing != before {
             for id in members.acceptors().filter(|id| *id != node.id()) {
                 request(id, self.peers.entry(id).or_default(), node, network);
@@ -304,9 +311,12 @@ impl Histories {
         }
     }
 
-    /// Postpones a peer's report of a lost pledge until that peer has been compared, and returns
-    /// whether it did. The peer may belong to the history that has to stop. Its report would then
-    /// take a vote from the history that continues.
+    /// Handles a peer's report that this node's log has lost the promise or vote `seen`. Such a
+    /// report *fences* this node, which then stops voting. Postpones that until the histories have
+    /// been compared, and returns whether it was postponed.
+    ///
+    /// The peer's history may be the one that has to stop. Acting on its report would then remove a
+    /// voter from the history that continues.
     pub(crate) fn postpone_fence(
         &mut self,
         from: NodeId,

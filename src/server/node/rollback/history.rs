@@ -1,4 +1,8 @@
-//! Digests of a node's chosen entries, from which the digest of any range of slots follows at once.
+//! Computes the digest of any range of a node's chosen entries in constant time. Nodes compare
+//! these digests to find out whether they have the same entries.
+//!
+//! The digest of a range is the sum of its entries' checksums. It is computed as the difference
+//! between two running sums.
 
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::Slot;

@@ -1,4 +1,5 @@
-//! Recognises at startup that a log is a copy, or that its host has booted.
+//! Detects at startup that a log is a copy, or that its host has rebooted. In both cases, the log
+//! may have been rolled back to an older state.
 //!
 //! The file `identity` in the log's directory records the host's boot ID, and the birth times of
 //! the directory and of its newest segment. No tool can copy a birth time on Linux, whereas a
@@ -93,8 +94,8 @@ impl Recorder {
         Recorder { directory, birth }
     }
 
-    /// Brings the record up to date. If that changes the directory's birth time, the file system
-    /// has no stable birth times, and none are recorded from then on.
+    /// Updates the file `identity`. If writing it changes the directory's birth time, the file
+    /// system has no stable birth times, and none are recorded from then on.
     ///
     /// # Errors
     /// Any I/O error. The previous record then stays.

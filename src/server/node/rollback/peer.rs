@@ -1,5 +1,5 @@
-//! What this node knows about one peer's history, and the peer's messages that wait for more
-//! knowledge.
+//! Tracks how far one peer's history (its chosen entries) is known to agree with this node's, and
+//! holds back the peer's messages until the entries that they rely on have been compared.
 
 use super::history::History;
 use crate::formats::peer::history::ComparedSlots;
@@ -62,8 +62,8 @@ pub(super) struct PeerHistory {
     /// Whether the peer has responded since it connected.
     pub(super) is_compared: bool,
     held: VecDeque<Held>,
-    /// The peer's report of a pledge that this node has lost, and the time at which it is acted on
-    /// even without a comparison.
+    /// The peer's report of a promise or vote that this node's log has lost, and the time at which
+    /// this node acts on the report even if the histories have not been compared.
     pub(super) lost_pledge: Option<(HighestPledge, Duration)>,
 }
 
@@ -97,7 +97,7 @@ impl PeerHistory {
         is_new
     }
 
-    /// Returns whether a message may be used that rests on the peer's entries up to `slot`.
+    /// Returns whether this node may use a message that relies on the peer's entries up to `slot`.
     #[inline]
     pub(super) fn agrees_up_to(&self, slot: Slot) -> bool {
         self.agreed >= slot.min(self.met_at)
@@ -124,13 +124,14 @@ impl PeerHistory {
     pub(super) fn compare(&mut self, slots: ComparedSlots, digest: u32, history: &History) {
         self.is_awaited = false;
         let ComparedSlots { first, last, is_search } = slots;
-        let own = history.digest(first, last);
-        let differs = own.is_some_and(|own| own != digest);
+        let own_digest = history.digest(first, last);
+        let differs = own_digest.is_some_and(|own_digest| own_digest != digest);
         if is_search {
+            // One step of the binary search. A response to an earlier step changes nothing.
             let expected = self.difference.and_then(Difference::lower_half);
             let Some(difference) = &mut self.difference else { return };
             if expected.is_some_and(|it| first > it.first) {
-                // The peer has dropped these slots, so the search cannot go on.
+                // The peer has dropped these slots, so the search cannot continue.
                 difference.first = difference.last;
             } else if expected == Some(slots) && differs {
                 difference.last = last;
@@ -141,7 +142,7 @@ impl PeerHistory {
             self.difference.get_or_insert(Difference { first, last });
             self.agreed = Slot(0);
             self.is_compared = true;
-        } else if own.is_some() || first > last {
+        } else if own_digest.is_some() || first > last {
             // Histories without a slot in common do not differ.
             self.difference = None;
             self.agreed = self.agreed.max(last.min(history.last()));
@@ -149,7 +150,7 @@ impl PeerHistory {
         }
     }
 
-    /// Keeps a message that rests on the peer's entries up to `slot`.
+    /// Holds back a message that relies on the peer's entries up to `slot`.
     pub(super) fn hold(&mut self, event: Event, slot: Slot, now: Duration) {
         if self.held.len() == HELD_MAX {
             self.held.pop_front();

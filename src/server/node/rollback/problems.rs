@@ -1,4 +1,7 @@
-//! Describes a waiting acceptor and differing histories in the status, the log and errors.
+//! The messages about a possible rollback of a log, for the status, log lines and errors.
+//!
+//! They cover two situations: this node's acceptor waits to check its log with its peers before it
+//! votes, or two nodes have different *histories* (chosen entries).
 
 use super::comparison::{Histories, Standing};
 use crate::node::state::events::RequestError;

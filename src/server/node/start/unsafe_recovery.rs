@@ -65,18 +65,19 @@ fn records(
     me: NodeId,
     recovery: &UnsafeRecovery<Bytes>,
 ) -> Result<Vec<Record<Bytes>>, UnsafeRecoveryError> {
-    let named = recovery.configuration.member(me).and_then(|member| member.roles.acceptor);
+    let listed_generation =
+        recovery.configuration.member(me).and_then(|member| member.roles.acceptor);
     let has_no_vote = recovered.fenced || recovered.generation.is_none();
-    let generation = match named {
-        Some(generation) if has_no_vote && named != recovered.generation => generation,
+    let generation = match listed_generation {
+        Some(generation) if has_no_vote && listed_generation != recovered.generation => generation,
         _ => return recovery_records(recovered, me, recovery),
     };
     let voter = Record::Voter(generation);
     let promise = Record::Promised(recovered.promised);
     // Compute the recovery's own records from the state in which this node is already a voter.
-    let mut reborn = recovered.clone();
-    reborn.replay(voter.clone()).map_err(|_| UnsafeRecoveryError::NoGenesis)?;
-    Ok([vec![voter, promise], recovery_records(&reborn, me, recovery)?].concat())
+    let mut as_voter = recovered.clone();
+    as_voter.replay(voter.clone()).map_err(|_| UnsafeRecoveryError::NoGenesis)?;
+    Ok([vec![voter, promise], recovery_records(&as_voter, me, recovery)?].concat())
 }
 
 /// Returns whether a recovery file in `data_dir` makes node `me` a learner. An unusable file is

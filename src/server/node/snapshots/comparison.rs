@@ -338,8 +338,8 @@ impl DigestExchange {
         }
         let elapsed = node.now().saturating_sub(self.requested_at);
         let is_comparison_due = elapsed >= COMPARE_INTERVAL && self.held.stores().len() > 1;
-        // A node's request counts if the last snapshot was too early for it, and the next entry is
-        // late enough.
+        // A node needs a snapshot at `slot` or later. Request one if the last requested snapshot is
+        // older than that, and a snapshot at the next slot would be recent enough.
         let is_wanted = wanted
             .is_some_and(|slot| self.requested_slot < slot && slot <= node.applied.slot().next());
         let dispute_needs_digests = elapsed >= DISPUTE_INTERVAL && self.lacks_digest(node, network);
@@ -364,7 +364,8 @@ impl DigestExchange {
             }
             network.responds(id, node.now()) && !network.lacks_store(id) && chosen >= Some(newest)
         };
-        let has_reported = |id| self.held.all().any(|(of, held)| of == id && held.slot == newest);
+        let has_reported =
+            |id| self.held.all().any(|(holder, held)| holder == id && held.slot == newest);
         self.held.stores().iter().any(|id| keeps_up(*id) && !has_reported(*id))
     }
 
@@ -402,7 +403,7 @@ impl DigestExchange {
             && !planted!(DisputedSnapshotSent)
         {
             let knows_of_dispute =
-                |id| self.held.all().any(|(of, held)| of == id && held.is_disputed);
+                |id| self.held.all().any(|(holder, held)| holder == id && held.is_disputed);
             let members = node.newest().into_iter().flat_map(|newest| newest.members().keys());
             excluded.extend(members.filter(|id| **id == node.id() || !knows_of_dispute(**id)));
         }

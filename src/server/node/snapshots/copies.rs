@@ -72,6 +72,7 @@ impl TruncationPolicy {
             self.too_few_copies = None;
             return;
         };
+
         let governing = replica.governing();
         let followers = replica.followed_by();
         // A recently promoted learner may not have a store yet.
@@ -80,35 +81,40 @@ impl TruncationPolicy {
         };
         let mut stores: BTreeSet<NodeId> = governing.learners().filter(keeps_store).collect();
         // The nodes without a store, which need the leader's permission to truncate.
-        let waiting: Vec<NodeId> =
+        let storeless: Vec<NodeId> =
             governing.participants().filter(|id| !stores.contains(id)).collect();
         stores.retain(|id| *id == me || followers.contains(id));
         let configured = governing.learners().count();
         let counted = if planted!(OnlyLiveStoresCount) { stores.len() } else { configured };
+
         // `safe` is the newest snapshot slot that enough stores hold, and `on_any` is the newest
-        // that at least one store holds. `on_any` is used only if a waiting node's disk is full.
+        // that at least one store holds. `on_any` is used only if a node without a store has run
+        // out of disk space.
         let safe = comparison.held().agreed(&stores, copies_needed(governing, counted));
         let on_any = comparison.held().agreed(&stores, 1);
         let is_full =
             |id: &NodeId| if *id == me { !has_space } else { is_full(*id, node, network) };
-        let forced = if on_any > safe && waiting.iter().any(is_full) { on_any } else { None };
+        let forced = if on_any > safe && storeless.iter().any(is_full) { on_any } else { None };
         self.too_few_copies.take_if(|slot| safe >= Some(*slot));
         let has_dropped = droppable.max(replica.truncation_point()) > Slot(0);
         // Warn if the data that these nodes truncate is held by fewer than two live stores.
-        let is_single =
-            !waiting.is_empty() && stores.len() < 2 && (on_any.is_some() || has_dropped);
+        let has_single_copy =
+            !storeless.is_empty() && stores.len() < 2 && (on_any.is_some() || has_dropped);
+
         // Do not truncate during a membership change. The change could remove the learners whose
         // snapshots make the truncation safe.
-        let may_move =
-            !waiting.is_empty() && !replica.is_changing() && !comparison.dispute().is_open();
+        let may_truncate =
+            !storeless.is_empty() && !replica.is_changing() && !comparison.dispute().is_open();
         let (proposed, when) = self.proposed;
         let is_due = |slot: &Slot| *slot > proposed || node.now() >= when + PROPOSE_AGAIN_AFTER;
-        if let Some(slot) = forced.or(safe).filter(|at| may_move && *at > droppable && is_due(at)) {
+        if let Some(slot) =
+            forced.or(safe).filter(|at| may_truncate && *at > droppable && is_due(at))
+        {
             self.proposed = (slot, node.now());
             if forced.is_some() {
                 self.too_few_copies = Some(slot);
                 error!(%slot, "{TOO_FEW_COPIES}; {MORE_COPIES}");
-            } else if is_single {
+            } else if has_single_copy {
                 warn!(%slot, "only one store will hold the data up to this slot; {MORE_COPIES}");
             }
             network.copies.will_drop(slot);
@@ -116,7 +122,7 @@ impl TruncationPolicy {
                 replica.propose_truncation(slot, effects);
             }
         }
-        metrics.single_store.set(i64::from(is_single || self.too_few_copies.is_some()));
+        metrics.single_store.set(i64::from(has_single_copy || self.too_few_copies.is_some()));
     }
 }
 

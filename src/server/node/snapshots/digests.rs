@@ -159,8 +159,10 @@ impl HeldSnapshots {
     /// copies do not count towards the majority.
     fn has_majority(&self, held: (Slot, u64)) -> bool {
         let agrees = |peer: &&HeldSnapshot| !peer.is_copy && (peer.slot, peer.digest) == held;
-        let own = self.copy.is_none() && self.stores.contains(&self.me) && self.own.contains(&held);
-        self.peers.values().filter(agrees).count() + usize::from(own) > self.stores.len() / 2
+        let is_own =
+            self.copy.is_none() && self.stores.contains(&self.me) && self.own.contains(&held);
+        let holders = self.peers.values().filter(agrees).count() + usize::from(is_own);
+        holders > self.stores.len() / 2
     }
 
     /// Returns the peers' snapshots that have the same slot but a different digest.
@@ -201,9 +203,12 @@ impl HeldSnapshots {
         let open: Vec<_> = self.all().filter(|(_, held)| is_open(held.slot)).collect();
         let is_party = |(id, held): &&(NodeId, HeldSnapshot)| {
             (held.is_disputed && *id != self.me)
-                || open.iter().any(|(_, o)| o.slot == held.slot && o.digest != held.digest)
+                || open
+                    .iter()
+                    .any(|(_, other)| other.slot == held.slot && other.digest != held.digest)
         };
-        let mut parties: BTreeSet<NodeId> = open.iter().filter(is_party).map(|p| p.0).collect();
+        let mut parties: BTreeSet<NodeId> =
+            open.iter().filter(is_party).map(|(id, _)| *id).collect();
         if self.stores.contains(&self.me) {
             let differing = self.differing.iter().filter(|(_, slot)| is_open(**slot));
             parties.extend(differing.flat_map(|(id, _)| [*id, self.me]));
@@ -216,12 +221,13 @@ impl HeldSnapshots {
         if self.copy.is_some_and(|copy| self.is_confirmed(copy)) {
             self.copy = None;
         }
-        let held: BTreeSet<(Slot, u64)> = self.all().map(|(_, h)| (h.slot, h.digest)).collect();
-        for held in held {
-            if self.has_majority(held) {
-                self.settled_at = self.settled_at.max(held.0);
-                if self.own.contains(&held) {
-                    self.confirmed_at = self.confirmed_at.max(held.0);
+        let reported: BTreeSet<(Slot, u64)> =
+            self.all().map(|(_, held)| (held.slot, held.digest)).collect();
+        for (slot, digest) in reported {
+            if self.has_majority((slot, digest)) {
+                self.settled_at = self.settled_at.max(slot);
+                if self.own.contains(&(slot, digest)) {
+                    self.confirmed_at = self.confirmed_at.max(slot);
                 }
             }
         }

@@ -282,7 +282,8 @@ impl OwnSnapshots {
     pub(super) fn installed(&mut self, newest: Newest, end: LogPosition) {
         self.installed_at = end;
         self.newest = Some(newest);
-        (self.uncompared, self.truncation) = (None, None);
+        self.uncompared = None;
+        self.truncation = None;
         self.obsolete = Some((end, newest.slot));
     }
 
@@ -290,13 +291,15 @@ impl OwnSnapshots {
     pub(super) fn abandon(&mut self) {
         self.writing.clear();
         self.unlogged.clear();
-        (self.uncompared, self.truncation) = (None, None);
+        self.uncompared = None;
+        self.truncation = None;
     }
 
     /// Records that a rebuilt store is in use. `base` is the snapshot that it started from, or
     /// `None` if the whole log was replayed.
     pub(super) fn rebuilt(&mut self, base: Option<Newest>) {
-        (self.newest, self.obsolete) = (base, None);
+        self.newest = base;
+        self.obsolete = None;
         if let Some(Newest { slot, .. }) = base {
             self.truncation = Some(Truncation { snapshot: slot, covers: slot, is_overdue: true });
         }

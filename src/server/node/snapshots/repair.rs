@@ -65,14 +65,17 @@ impl LogRepair {
         node: &Node<impl World>,
     ) -> bool {
         let now = node.now();
-        let (since, tried) = self.0.map_or((now, (Slot(0), now)), |r| (r.since, r.tried));
+        let since = self.0.map_or(now, |known| known.since);
+        let tried = self.0.map_or((Slot(0), now), |known| known.tried);
         self.0 = damage.map(|damage| Damaged { damage, since, tried });
         let Some(damaged) = &mut self.0 else { return false };
         let Some(target) = damaged.target(node) else { return false };
+
         let store = node.applied.store();
-        let has_failed = has_problem && now >= tried.1 + TRY_AGAIN_AFTER;
+        let (tried_slot, tried_at) = tried;
+        let has_failed = has_problem && now >= tried_at + TRY_AGAIN_AFTER;
         // An earlier attempt, or a snapshot in progress, may already cover the target.
-        let is_pending = target <= tried.0 || own.is_writing_from(target);
+        let is_pending = target <= tried_slot || own.is_writing_from(target);
         let is_due = store.is_some_and(|store| store.cluster_version() >= SNAPSHOTS_VERSION)
             && own.newest().is_none_or(|newest| newest.slot < target)
             && (!is_pending || has_failed)

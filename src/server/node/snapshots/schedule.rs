@@ -162,6 +162,7 @@ impl DueSnapshots {
         if let Payload::TruncationPoint(first_kept) = &entry.payload {
             self.droppable = self.droppable.max(first_kept.previous());
         }
+        // This value truncates nothing, and asks all stores for a snapshot.
         let is_requested = entry.payload == Payload::TruncationPoint(Slot(1));
         if is_requested {
             self.compared_at = slot;
@@ -172,12 +173,11 @@ impl DueSnapshots {
             (Some(store), payload) => {
                 self.counted = self.counted.saturating_add(SLOT_BYTES + command_bytes(payload));
                 // See `STORE_DIVISOR` for how the interval is computed.
-                let parts = if before < COORDINATION_VERSION { STORE_DIVISOR } else { 1 };
-                let size = store.bytes() / parts + store.history().bytes_from(0);
-                let times = size / self.counted_min.max(1);
-                if self.counted >= self.counted_min * times.max(1)
-                    || (is_requested && before >= COORDINATION_VERSION)
-                {
+                let divisor = if before < COORDINATION_VERSION { STORE_DIVISOR } else { 1 };
+                let size = store.bytes() / divisor + store.history().bytes_from(0);
+                let multiple = size / self.counted_min.max(1);
+                let interval = self.counted_min * multiple.max(1);
+                if self.counted >= interval || (is_requested && before >= COORDINATION_VERSION) {
                     self.counted = 0;
                     self.due =
                         Some(Due { snapshot: self.snapshot(slot, Some(store)), covers: slot });

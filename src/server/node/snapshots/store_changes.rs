@@ -114,7 +114,7 @@ impl StoreChanges {
             EarlyDrop::Done { .. } if self.rebuild.is_none() => self.early_drop = EarlyDrop::Used,
             // The download has made progress, or is not awaited now. Restart the stall timer.
             EarlyDrop::Done { bytes, .. }
-                if !is_fetching || received.is_some_and(|now| now != bytes) =>
+                if !is_fetching || received.is_some_and(|received| received != bytes) =>
             {
                 self.early_drop = EarlyDrop::Done { bytes: received.unwrap_or(0), since: now };
             }
@@ -137,7 +137,8 @@ impl StoreChanges {
         // store when it reaches the slot at which its membership takes effect. The exception is a
         // client (a member without any role), which stops following the log and may never reach
         // that slot. Drop a client's store here instead.
-        let is_client = node.replica().is_some_and(|now| now.is_client() && !now.is_outdated());
+        let is_client =
+            node.replica().is_some_and(|replica| replica.is_client() && !replica.is_outdated());
         if is_client && node.newest().is_some_and(|newest| newest.member(node.id()).is_some()) {
             node.applied.drop_store();
         }
@@ -160,7 +161,8 @@ impl StoreChanges {
     /// Starts a rebuild. The caller must make the disk thread stop its work for the previous store.
     pub(super) fn begin(&mut self) {
         info!("building a store; clients are served from a peer's store until it is ready");
-        (self.wants_rows, self.early_drop) = (true, EarlyDrop::Used);
+        self.wants_rows = true;
+        self.early_drop = EarlyDrop::Used;
         self.set_rebuild(Some(StoreRebuild::Clearing));
     }
 

@@ -126,7 +126,8 @@ impl StoreRebuild {
         for (slot, entry) in read.chain(recent.drain(..)) {
             if slot == applied.backlog.last().unwrap_or(applied.slot()).next() {
                 applied.backlog.push(slot, entry);
-                (*requested, *attempts) = (None, 0);
+                *requested = None;
+                *attempts = 0;
             }
         }
     }

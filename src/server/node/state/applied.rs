@@ -110,7 +110,7 @@ pub(crate) struct Applied {
     /// the meantime, `withdraw` must keep the view published, or readers would conclude that the
     /// node has no store.
     is_store_new: bool,
-    /// Whether no view is published, because the node may not serve its history.
+    /// Whether no view is published, because this node's chosen entries conflict with other nodes'.
     is_hidden: bool,
     bundles: watch::Sender<Option<Published>>,
     /// The snapshot schedule, or `None` if this node never joined a cluster.
@@ -169,8 +169,10 @@ impl Applied {
     /// Takes over the rebuilt store from `built`, and publishes it.
     pub(crate) fn adopt(&mut self, built: Applied) {
         assert_eq!(built.slot, self.slot, "a new store must catch up before it is used");
-        (self.store, self.snapshots) = (built.store, built.snapshots);
-        (self.time, self.order) = (built.time, built.order);
+        self.store = built.store;
+        self.snapshots = built.snapshots;
+        self.time = built.time;
+        self.order = built.order;
         self.cluster_version = built.cluster_version;
         self.revision_slots = built.revision_slots;
         self.is_store_new = true;
@@ -335,7 +337,7 @@ impl Applied {
     pub(super) fn apply(&mut self, prepared: Prepared, now: Option<Duration>) -> Executed {
         let Prepared { contents, applied } = prepared;
         let (slot, entry) = self.backlog.pop().expect("a prepared slot is in the backlog");
-        let (effect, outcome) = self.apply_entry(slot, &entry, &contents, applied);
+        let (validity, outcome) = self.apply_entry(slot, &entry, &contents, applied);
         if let Some(version) = self.too_new() {
             panic!(
                 "the cluster was raised to version {version}, which this binary does not support"
@@ -343,7 +345,7 @@ impl Applied {
         }
         if let Some(now) = now
             && entry.stamp != ClusterTime(0)
-            && effect != EntryValidity::Void
+            && validity != EntryValidity::Void
         {
             self.clock.set(self.time, now);
         }
@@ -365,9 +367,11 @@ impl Applied {
     ) -> (EntryValidity, Option<Outcome>) {
         assert_eq!(slot, self.slot.next(), "slots are applied in order and without gaps");
         self.slot = slot;
-        let effect = self.order.observe(contents.mark, contents.upkeep);
-        let command = if effect == EntryValidity::Void { None } else { contents.command.as_ref() };
-        let renewal = if effect == EntryValidity::Valid { contents.renewal.as_ref() } else { None };
+        let validity = self.order.observe(contents.mark, contents.upkeep);
+        let command =
+            if validity == EntryValidity::Void { None } else { contents.command.as_ref() };
+        let renewal =
+            if validity == EntryValidity::Valid { contents.renewal.as_ref() } else { None };
         self.renewed = renewal.map(|renewal| renewal.batch);
         let operation = command.map(|command| &command.operation);
         if let Some(Operation::PublishBundle { epoch, signed }) = operation {
@@ -378,12 +382,14 @@ impl Applied {
                 snapshots.published(*epoch, signed);
             }
         }
-        let before = self.store.as_ref().map_or(0, Store::cluster_version);
+
+        let old_version = self.store.as_ref().map_or(0, Store::cluster_version);
         let old_revision = self.store.as_ref().map_or(0, Store::revision);
         let outcome = self.store.as_mut().and_then(|store| match applied {
             Some(applied) => {
-                drop_in_background(std::mem::replace(store, applied.0));
-                applied.1
+                let (fork, outcome) = *applied;
+                drop_in_background(std::mem::replace(store, fork));
+                outcome
             }
             None => {
                 let work = store.work();
@@ -400,22 +406,22 @@ impl Applied {
             self.reported_version = self.reported_version.max(version);
         }
 
-        if effect == EntryValidity::Valid {
+        if validity == EntryValidity::Valid {
             self.time = self.time.max(entry.stamp);
         }
         // A node without a store infers the cluster version from the entries. Marks exist only from
         // `COORDINATION_VERSION` on.
-        let shown = match (&self.store, contents.upkeep) {
+        let version_seen = match (&self.store, contents.upkeep) {
             (Some(store), _) => store.cluster_version(),
             (None, Some(Upkeep::Version(version))) => version,
             (None, _) => contents.mark.map_or(1, |_| COORDINATION_VERSION),
         };
-        self.cluster_version = self.cluster_version.max(shown);
+        self.cluster_version = self.cluster_version.max(version_seen);
         if let Some(snapshots) = &mut self.snapshots {
             snapshots.reached(self.time, self.cluster_version);
-            snapshots.applied(slot, entry, self.store.as_ref(), before);
+            snapshots.applied(slot, entry, self.store.as_ref(), old_version);
         }
-        (effect, outcome)
+        (validity, outcome)
     }
 
     fn validate_bundle(&mut self, epoch: u64, signed: &[u8]) {
@@ -499,7 +505,8 @@ impl Applied {
     }
 
     /// Returns whether this node may serve writes and queries. A node with a store must have
-    /// applied the raise itself, because it serves queries from that store.
+    /// applied the entry that raised the cluster version to `SERVING_VERSION`, because it serves
+    /// queries from that store.
     #[inline]
     pub(crate) fn is_raised(&self) -> bool {
         let version = self.store.as_ref().map_or(self.writable_version(), Store::cluster_version);

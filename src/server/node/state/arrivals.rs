@@ -1,10 +1,11 @@
-//! Dates the writes that arrive at this node, so that the store can refuse a copy that was delayed
-//! for longer than request ids are kept (see `store::sessions`).
+//! Gives each write that arrives at this node a *date*: a lower bound on when it was sent. The
+//! store uses the date to refuse a write that was delayed for longer than request ids are kept,
+//! because it could not recognize such a write as a duplicate (see `store::sessions`).
 //!
-//! A write's date must be a replicated time from before its client sent it. The time at which the
-//! node reads the write will not do, because the write may have waited in a socket while the node
-//! was paused, and the node may catch up with the log before it reads that socket. The node's clock
-//! cannot reveal the pause, because it stops while a virtual machine is suspended.
+//! Dates are in replicated time, the clock that the log's timestamps define. The time at which the
+//! node reads the write may be too late, because the write may have waited in a socket while the
+//! node was paused, and the node may catch up with the log before it reads that socket. The node's
+//! own clock cannot reveal the pause, because it stops while a virtual machine is suspended.
 //!
 //! The node therefore uses the replicated time that it knew some *ticks* ago. Ticks pass only while
 //! the node runs, so a write that is read shortly after a pause gets a time from before the pause.
@@ -30,7 +31,7 @@ const READ_TICKS: u64 = ticks(Duration::from_secs(2));
 /// A running node works through all requests that wait on one connection within this many ticks.
 const DRAIN_TICKS: u64 = ticks(Duration::from_secs(6));
 
-/// The longest login for which the time at its beginning is still known.
+/// Past times are kept long enough to date a write whose SSH login took this many ticks.
 const LOGIN_TICKS_MAX: u64 = ticks(Duration::from_secs(120));
 
 /// A write may be a retry of an attempt that was applied this long before, in nanoseconds. The rest
@@ -41,7 +42,7 @@ const RETRY_AGE_MAX: u64 = REQUEST_ID_KEPT_MIN - 20 * 1_000_000_000;
 /// How often a node without a log asks for the replicated time, once it has had a response.
 const POLL_TICKS: u64 = ticks(Duration::from_secs(2));
 
-/// How often it asks before that.
+/// How often a node without a log asks for the replicated time until the first response.
 const FIRST_POLL_TICKS: u64 = ticks(Duration::from_millis(250));
 
 const fn ticks(duration: Duration) -> u64 {
@@ -117,8 +118,7 @@ impl Arrivals {
         self.known.get(index).copied().unwrap_or(ClusterTime(0))
     }
 
-    /// Returns a replicated time before which the client had not begun the write that opens a
-    /// burst.
+    /// Returns a lower bound on when the client began the first write of a [`Burst`].
     fn start_of_burst(&self, caller: &Caller) -> ClusterTime {
         let recent = self.known_before(READ_TICKS);
         let Some(login) = caller.login_period() else { return recent };
@@ -132,8 +132,8 @@ impl Arrivals {
         recent.min(ClusterTime(at_start.0.saturating_add(login_ticks * TICK.as_nanos() as u64)))
     }
 
-    /// Returns a replicated time before which no copy of a write was sent, given that the write
-    /// arrives now from `caller`.
+    /// Returns the date of a write that arrives now from `caller`. No attempt of the write,
+    /// including an earlier attempt that this one retries, was sent before that time.
     pub(crate) fn date(&self, caller: &Caller) -> ClusterTime {
         let mut burst = caller.burst();
         let sent_after = match *burst {

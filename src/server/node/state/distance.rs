@@ -28,13 +28,14 @@ pub(crate) struct Distance(Option<Samples>);
 impl Distance {
     pub(crate) fn add(&mut self, took: Duration, now: Duration) {
         // After a whole period without samples, start over.
-        self.0.take_if(|it| now >= it.last + PERIOD);
+        self.0.take_if(|samples| now >= samples.last + PERIOD);
         let first = Samples { first: now, last: now, period_began: now, quickest: (took, took) };
-        let it = self.0.get_or_insert(first);
-        if now >= it.period_began + PERIOD {
-            (it.period_began, it.quickest) = (now, (it.quickest.1, took));
+        let samples = self.0.get_or_insert(first);
+        if now >= samples.period_began + PERIOD {
+            // The current period becomes the previous period.
+            (samples.period_began, samples.quickest) = (now, (samples.quickest.1, took));
         }
-        (it.last, it.quickest.1) = (now, it.quickest.1.min(took));
+        (samples.last, samples.quickest.1) = (now, samples.quickest.1.min(took));
     }
 
     /// Returns the distance, or `None` if the samples span too short a time or are too old.

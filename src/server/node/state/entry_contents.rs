@@ -10,6 +10,8 @@ use paxos_ssh_core::store::machine::Contents;
 #[inline]
 pub(super) fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let Payload::Command(bytes) = &entry.payload else { return Contents::default() };
+    // A command may be prefixed with a mark, which identifies the leader that proposed it, and with
+    // a lower bound on when its client sent it.
     let (mark, inner) = split_mark(bytes);
     let (sent_after, _) = split_sent_after(inner);
     // Decoding should never fail, because the submitting node has validated the command. If it does

@@ -194,22 +194,22 @@ impl<P: Peers> Network<P> {
     /// would then contain the new pledge, so only the old pledge can reveal the rollback.
     pub(crate) fn remember_pledge(
         &mut self,
-        of: NodeId,
+        acceptor: NodeId,
         pledge: &Pledge<Bytes>,
         node: &Node<impl World>,
     ) {
         let seen = HighestPledge::of(pledge);
         let configurations = node.replica().map(Replica::configurations);
-        if !configurations.is_some_and(|known| known.is_voter(of, seen.generation)) {
+        if !configurations.is_some_and(|known| known.is_voter(acceptor, seen.generation)) {
             return;
         }
         // A pledge under a new voter generation replaces the old pledge. Within one generation, the
         // higher pledge is kept.
-        let known = self.highest_pledges.insert(of, seen);
-        let Some(known) = known.filter(|known| known.generation == seen.generation) else { return };
-        self.highest_pledges.insert(of, known.max(seen));
-        if known.ballot != seen.ballot && of != node.id() {
-            self.links.send(&[of], PeerMessage::RollbackCheck(known));
+        let old = self.highest_pledges.insert(acceptor, seen);
+        let Some(old) = old.filter(|old| old.generation == seen.generation) else { return };
+        self.highest_pledges.insert(acceptor, old.max(seen));
+        if old.ballot != seen.ballot && acceptor != node.id() {
+            self.links.send(&[acceptor], PeerMessage::RollbackCheck(old));
         }
     }
 
@@ -245,6 +245,7 @@ impl<P: Peers> Network<P> {
         if !replica.is_leading() && replica.passes_on_to().is_some() {
             self.peers.expire_round_trips(replica.configurations().newest().acceptors(), now);
         }
+
         let round_trip = self.peers.slowest_round_trip(replica.configurations().newest());
         let distance = self.peers.election_distance(replica.configurations().newest(), now);
         let round_trip = round_trip.at_distance(distance.unwrap_or_default());
@@ -255,6 +256,7 @@ impl<P: Peers> Network<P> {
         let link = self.peers.longest_link(replica.configurations().newest());
         replica.set_low_latency(link.is_some() && link < self.sync_time.mean());
         replica.expect_syncs(timeouts::hung(&self.timeouts, &measured));
+
         // Also compute the timeouts that would apply without any queueing delay.
         let round_trip = self.peers.idle_round_trip(replica.configurations().newest());
         let idle = Measured { round_trip, gap: Smoothed::default(), ..measured };

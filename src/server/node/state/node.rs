@@ -94,8 +94,8 @@ impl<W: World> Node<W> {
         // without a store, and keeps voting while it fetches the data from a peer.
         let has_rows = start.loaded.as_ref().is_none_or(|loaded| loaded.store.is_some());
         let keeps_store = replica.as_ref().is_some_and(|replica| {
-            let is_to_keep_one = replica.configurations().newest().keeps_store(id);
-            is_to_keep_one && (has_rows || replica.truncation_point() <= Slot(1))
+            let is_learner = replica.configurations().newest().keeps_store(id);
+            is_learner && (has_rows || replica.truncation_point() <= Slot(1))
         });
         let mut applied = Applied::new(keeps_store, genesis.as_ref(), start);
         let mut history = History::after(applied.slot());
@@ -247,8 +247,8 @@ impl<W: World> Node<W> {
         let Some(replica) = &self.replica else { return };
         let next = replica.status().chosen.next();
         // Keep the store if any configuration that governs an unchosen slot lists this learner.
-        let mut open = replica.configurations().from(next);
-        if !open.any(|open| open.keeps_store(self.id)) {
+        let mut upcoming = replica.configurations().from(next);
+        if !upcoming.any(|configuration| configuration.keeps_store(self.id)) {
             self.applied.drop_store();
         }
     }

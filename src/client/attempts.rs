@@ -68,7 +68,9 @@ impl Hedging {
     /// Charges one hedge to the budget. Returns false if the budget is used up.
     fn try_borrow(&mut self) -> bool {
         let may_borrow = self.debt + RESPONSES_PER_HEDGE <= HEDGES_OWED_MAX * RESPONSES_PER_HEDGE;
-        self.debt += if may_borrow { RESPONSES_PER_HEDGE } else { 0 };
+        if may_borrow {
+            self.debt += RESPONSES_PER_HEDGE;
+        }
         may_borrow
     }
 }
@@ -104,7 +106,8 @@ impl Class {
     /// Returns `None` if the attempt cannot become late before the deadline.
     fn late_after(self, left: Duration, nodes: usize) -> Option<Duration> {
         // A renewal is worth a new connection even if there is only one node.
-        let shares = nodes.clamp(1 + usize::from(self == Class::Renewal), SHARES_MAX) as u32;
+        let shares_min = if self == Class::Renewal { 2 } else { 1 };
+        let shares = nodes.clamp(shares_min, SHARES_MAX) as u32;
         let late_after = match self {
             Class::Unrepeatable => return None,
             Class::Poll(millis) => (left / shares)
@@ -112,7 +115,7 @@ impl Class {
                 .max(Duration::from_millis(millis).saturating_add(GRACE)),
             _ => (left / shares).max(ATTEMPT_TIME_MIN),
         };
-        Some(late_after).filter(|late_after| *late_after < left)
+        (late_after < left).then_some(late_after)
     }
 }
 
@@ -154,20 +157,24 @@ struct Task<'a, N> {
     call: &'a ClientRequest,
     class: Class,
     deadline: Instant,
-    /// The date that all attempts of a write carry. See `rpc::dates`.
+    /// The cluster time from before a write's first attempt, which all attempts carry. See
+    /// `rpc::dates`.
     sent_after: &'a OnceLock<ClusterTime>,
 }
 
 impl<N: Opens> Task<'_, N> {
-    /// Sends the request to the current node. `least` is the minimum time for a reconnect.
-    async fn attempt(&self, least: Duration) -> Step {
+    /// Sends the request to the current node. Reconnects only if at least `connect_time_min`
+    /// remains.
+    async fn attempt(&self, connect_time_min: Duration) -> Step {
         let Task { cluster, call, class, deadline, .. } = *self;
-        let (mut client, connection, generation) = match cluster.channel(deadline, least).await {
-            Ok(channel) => channel,
-            Err(error) => return Step::NoChannel(error),
-        };
+        let (mut client, connection, generation) =
+            match cluster.channel(deadline, connect_time_min).await {
+                Ok(channel) => channel,
+                Err(error) => return Step::NoChannel(error),
+            };
         let mut left = left_until(deadline);
         let mut late_after = class.late_after(left, cluster.node_count());
+
         let needs_date = call.needs_date();
         let mut dated = None;
         if needs_date {
@@ -183,7 +190,8 @@ impl<N: Opens> Task<'_, N> {
         }
         if class == Class::Renewal || needs_date {
             let spent = left.saturating_sub(left_until(deadline));
-            (left, late_after) = (left - spent, late_after.map(|it| it.saturating_sub(spent)));
+            left -= spent;
+            late_after = late_after.map(|it| it.saturating_sub(spent));
         }
         let sent = dated.as_deref().unwrap_or(call);
         let attempt = match InFlight::start(client, sent, left, late_after).await {
@@ -222,10 +230,12 @@ impl<N: Opens> Task<'_, N> {
     async fn until_hedge_allowed(&self, attempt: &Attempt) {
         let link = &self.cluster.link;
         while self.class != Class::Renewal && !link.current().hedging.try_borrow() {
-            let before = link.current().hedging.late_successes;
+            let late_successes_before = link.current().hedging.late_successes;
             let is_silent = attempt.call.client().is_silent(attempt.connection.as_ref()).await;
             let Hedging { serving, late_successes, .. } = link.current().hedging;
-            if is_silent || (serving > attempt.generation && late_successes == before) {
+            let later_node_serves = serving > attempt.generation;
+            let earlier_nodes_are_stuck = late_successes == late_successes_before;
+            if is_silent || (later_node_serves && earlier_nodes_are_stuck) {
                 return;
             }
         }
@@ -241,8 +251,8 @@ impl<N: Opens> Task<'_, N> {
         let current = &mut *self.cluster.link.current();
         current.cluster_id = cluster_id;
         let hedging = &mut current.hedging;
-        // An empty poll pays too, so that a client that only watches regains its budget. Pages of
-        // events do not, because there are many and none of them is a request.
+        // A poll without events also repays debt, so that a client that only watches regains its
+        // budget. Pages of events do not, because a node may push many of them for one request.
         if !matches!(result, Ok(Response::Events(page)) if !page.events.is_empty()) {
             hedging.debt = hedging.debt.saturating_sub(1);
         }
@@ -288,18 +298,19 @@ impl<'a, N: Opens> Attempts<'a, N> {
         let Attempts { task, timeout, results } = self;
         let mut backoff = Backoff::default();
         let task = &*task;
-        let mut least = Duration::ZERO;
+        let mut connect_time_min = Duration::ZERO;
         loop {
-            let step = results.race(task, pin!(task.attempt(least))).await;
+            let step = results.race(task, pin!(task.attempt(connect_time_min))).await;
             let lacks_channel = matches!(step, Ok(Step::NoChannel(_)));
-            let ended = match step {
+            let definite = match step {
                 Ok(step) => results.after(task, step),
                 Err(outcome) => Some(outcome),
             };
-            if let Some(outcome) = ended {
+            if let Some(outcome) = definite {
                 return outcome;
             }
-            least = ATTEMPT_TIME_MIN.min(*timeout / 4);
+
+            connect_time_min = ATTEMPT_TIME_MIN.min(*timeout / 4);
             let wait = backoff.next_wait();
             // Do not retry a rate-limited write in the last quarter of its timeout. Failing now
             // returns `busy`, which tells the caller that nothing was applied. A retry so close to
@@ -319,7 +330,7 @@ impl<'a, N: Opens> Attempts<'a, N> {
 }
 
 impl Results {
-    /// Runs `work`, unless a late attempt first has a definite result.
+    /// Runs `work`. If a late attempt has a definite result first, returns that result as `Err`.
     fn race<N: Opens, F: Future>(
         &mut self,
         task: &Task<'_, N>,
@@ -344,9 +355,10 @@ impl Results {
         for index in (0..self.late.len()).rev() {
             let polled = self.late[index].0.call.poll_response(&task.call.request, context);
             let Poll::Ready(mut result) = polled else { continue };
-            let (attempt, expected) = self.late.remove(index);
+            let (attempt, cluster_when_late) = self.late.remove(index);
             // The client may have failed over to a different cluster since the attempt became late.
-            if ![expected, attempt.call.client().cluster_id()].contains(&task.cluster.id()) {
+            let attempt_clusters = [cluster_when_late, attempt.call.client().cluster_id()];
+            if !attempt_clusters.contains(&task.cluster.id()) {
                 result = Err(RpcError::Lost("the response came from another cluster".to_owned()));
             }
             task.record(&attempt, &result);
@@ -423,6 +435,7 @@ impl Results {
         None
     }
 
+    /// Like `handle_result`, for an error that the node returned.
     fn handle_failure<N: Opens>(
         &mut self,
         task: &Task<'_, N>,
@@ -472,7 +485,7 @@ fn is_in_session(call: &ClientRequest) -> bool {
 fn final_error(last: Option<RetryReason>, may_be_applied: bool) -> Failure {
     match last {
         Some(RetryReason::Busy(failure)) if !may_be_applied => failure,
-        Some(refusal) => out_of_time(refusal.reason(), may_be_applied),
+        Some(retry) => out_of_time(retry.reason(), may_be_applied),
         None => out_of_time("nothing was tried", may_be_applied),
     }
 }

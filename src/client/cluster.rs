@@ -199,7 +199,7 @@ impl Link {
         if !lacks_channel {
             tokio::time::sleep(wait).await;
         } else if self.open().is_none() {
-            let _still_unconnected = tokio::time::timeout(wait, connected).await;
+            let _ = tokio::time::timeout(wait, connected).await;
         }
     }
 
@@ -208,7 +208,7 @@ impl Link {
         self: Arc<Link>,
         nodes: Arc<Vec<Arc<N>>>,
         deadline: Instant,
-        least: Duration,
+        connect_time_min: Duration,
     ) -> Result<Channel, NoChannel> {
         let arrived = Instant::now();
         let Ok(mut dials) = tokio::time::timeout_at(deadline.into(), self.connecting.lock()).await
@@ -219,8 +219,10 @@ impl Link {
         if let Some(channel) = self.open() {
             return Ok(channel);
         }
+
         let due = dials.backoff.next_dial(Instant::now());
-        let has_time = due + least < deadline;
+        let has_time = due + connect_time_min < deadline;
+        // Share the failure of a dial that began while this caller was waiting for the lock.
         match &dials.failure {
             Some((began, reason)) if *began >= arrived || !has_time => {
                 return Err(NoChannel::Failed(reason.clone()));
@@ -228,6 +230,7 @@ impl Link {
             _ if !has_time => return Err(NoChannel::NoTime),
             _ => {}
         }
+
         if !left_until(due).is_zero() {
             tokio::time::sleep_until(due.into()).await;
         }
@@ -248,27 +251,30 @@ impl Link {
         let order: Vec<usize> = {
             let mut current = self.current();
             current.generation += 1;
-            (current.open, current.renewals) = (None, None);
+            current.open = None;
+            current.renewals = None;
             (0..count).map(|at| (current.index + at) % count).collect()
         };
         let attempts: Vec<_> = order.iter().map(|at| nodes[*at].open(left)).collect();
         // On a reconnect, the last node in `order` is the node that just failed, so prefer all
         // the others.
-        let preferred = count - usize::from(self.current().generation > 1);
-        let again = |position: usize| {
+        let preferred = if self.current().generation > 1 { count - 1 } else { count };
+        let redial = |position: usize| {
             let node = &nodes[order[position]];
             let left = left_until(deadline);
             (!node.refused_key() && left >= REDIAL_TIME_MIN).then(|| node.open(left))
         };
-        let First { opened, closed } = Box::pin(first_preferring(attempts, preferred, again)).await;
+        let First { opened, closed } =
+            Box::pin(first_preferring(attempts, preferred, redial)).await;
+
         let mut current = self.current();
         let Some((position, open)) = opened else {
             current.index = (current.index + 1) % count;
-            let why = |(position, why): (usize, String)| {
+            let with_name = |(position, why): (usize, String)| {
                 format!("{}: {why}", nodes[order[position]].name())
             };
-            let why: Vec<String> = closed.into_iter().map(why).collect();
-            return Err(node_errors::combine(&why));
+            let errors: Vec<String> = closed.into_iter().map(with_name).collect();
+            return Err(node_errors::combine(&errors));
         };
         current.index = order[position];
         let client = open.client.clone();
@@ -325,8 +331,8 @@ impl<N: Opens> Cluster<N> {
         Attempts::new(self, call, &OnceLock::new(), timeout).run().await
     }
 
-    /// Like [`Cluster::send`], but a write carries the date in `sent_after`, which is set if it is
-    /// empty.
+    /// Like [`Cluster::send`], but a write carries the cluster time in `sent_after`. If that cell
+    /// is empty, the first attempt fills it. See `rpc::dates`.
     pub(super) async fn send_dated(
         &self,
         call: &ClientRequest,
@@ -359,21 +365,25 @@ impl<N: Opens> Cluster<N> {
     /// time. The others wait in a queue, each until its own `deadline` at most, and share the
     /// result of the next dial.
     ///
-    /// A caller does not start to connect unless `least` or more remains until its deadline. The
-    /// caller at the front of the queue has waited longest, so it is often almost out of time.
-    /// Without this minimum, one caller after another would start a handshake and then abandon it.
-    /// That would add load to busy nodes and delay all other callers.
+    /// A caller does not start to connect unless `connect_time_min` or more remains until its
+    /// deadline. The caller at the front of the queue has waited longest, so it is often almost out
+    /// of time. Without this minimum, one caller after another would start a handshake and then
+    /// abandon it. That would add load to busy nodes and delay all other callers.
     pub(super) async fn channel(
         &self,
         deadline: Instant,
-        least: Duration,
+        connect_time_min: Duration,
     ) -> Result<Channel, NoChannel> {
         if let Some(channel) = self.link.open() {
             return Ok(channel);
         }
         // The `JoinSet` aborts the task if this future is dropped.
         let mut task = JoinSet::new();
-        task.spawn(Arc::clone(&self.link).connect(self.nodes.load_full(), deadline, least));
+        task.spawn(Arc::clone(&self.link).connect(
+            self.nodes.load_full(),
+            deadline,
+            connect_time_min,
+        ));
         match task.join_next().await {
             Some(Ok(channel)) => channel,
             Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -385,7 +395,8 @@ impl<N: Opens> Cluster<N> {
     pub(super) fn fail_over(&self, generation: u64) {
         let mut current = self.link.current();
         if current.generation == generation {
-            (current.open, current.renewals) = (None, None);
+            current.open = None;
+            current.renewals = None;
             current.generation += 1;
             current.index = (current.index + 1) % self.nodes.load().len();
         }

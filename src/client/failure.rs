@@ -103,8 +103,8 @@ impl Code {
 
 impl From<error::Code> for Code {
     fn from(code: error::Code) -> Code {
-        let is_it = |public: &Code| public.internal() == code.general();
-        Code::ALL.into_iter().find(is_it).unwrap_or(Code::Internal)
+        let is_equivalent = |public: &Code| public.internal() == code.general();
+        Code::ALL.into_iter().find(is_equivalent).unwrap_or(Code::Internal)
     }
 }
 

@@ -67,40 +67,42 @@ pub(super) async fn first_preferring<T, E, F>(
 where
     F: Future<Output = Result<T, E>>,
 {
-    let mut waiting = VecDeque::from_iter(endpoints.into_iter().enumerate());
-    let count = waiting.len();
-    let mut trying = FuturesUnordered::new();
+    let mut queued = VecDeque::from_iter(endpoints.into_iter().enumerate());
+    let count = queued.len();
+    let mut running = FuturesUnordered::new();
     let mut closed = Vec::new();
-    let mut idle = Vec::new();
+    let mut to_retry = Vec::new();
     let silence = Arc::new(Notify::new());
     let reached = Arc::new(Notify::new());
     loop {
-        if trying.len() < CONCURRENT_MAX
-            && let Some((index, endpoint)) = waiting.pop_front()
+        if running.len() < CONCURRENT_MAX
+            && let Some((index, endpoint)) = queued.pop_front()
         {
             let endpoint = SILENCE.scope(Arc::clone(&silence), endpoint);
             let endpoint = NODE_REACHED.scope(Arc::clone(&reached), endpoint);
-            trying.push(async move { (index, endpoint.await) });
+            running.push(async move { (index, endpoint.await) });
         }
-        if trying.is_empty() {
+        if running.is_empty() {
             return First { opened: None, closed };
         }
-        let has_next = !waiting.is_empty() && trying.len() < CONCURRENT_MAX;
-        let is_preferred = waiting.front().is_some_and(|(index, _)| *index < preferred);
-        let may_repeat = waiting.is_empty() && !idle.is_empty() && closed.len() < count;
+        let has_next = !queued.is_empty() && running.len() < CONCURRENT_MAX;
+        let is_preferred = queued.front().is_some_and(|(index, _)| *index < preferred);
+        // `closed` has one entry per endpoint that has failed, so it is shorter than `count` while
+        // some endpoint is still on its first attempt.
+        let may_repeat = queued.is_empty() && !to_retry.is_empty() && closed.len() < count;
         tokio::select! {
-            Some((index, outcome)) = trying.next() => match outcome {
+            Some((index, outcome)) = running.next() => match outcome {
                 Ok(open) => return First { opened: Some((index, open)), closed },
                 Err(why) => {
-                    closed.retain(|(other, _)| *other != index);
+                    closed.retain(|(earlier, _)| *earlier != index);
                     closed.push((index, why));
-                    idle.push(index);
+                    to_retry.push(index);
                 }
             },
             () = silence.notified(), if has_next && is_preferred => {}
             () = no_progress(&reached), if has_next => {}
             () = no_progress(&reached), if may_repeat => {
-                waiting.extend(idle.drain(..).filter_map(|index| Some((index, again(index)?))));
+                queued.extend(to_retry.drain(..).filter_map(|index| Some((index, again(index)?))));
             }
         }
     }

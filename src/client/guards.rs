@@ -283,8 +283,8 @@ impl Client {
                 HeldLock::acquire(&client, &plan, ttl_seconds, &note, stopped.cancelled());
             let Some(mut holder) = acquired.await? else { return Ok(()) };
             let key = holder.entry.key().clone();
-            let _may_be_dropped =
-                held_tx.send((Arc::clone(&holder.lease), key, holder.entry.token));
+            // Sending fails if the caller has dropped its future.
+            let _ = held_tx.send((Arc::clone(&holder.lease), key, holder.entry.token));
             lost_tx.send_replace(stopped.run_until_cancelled(holder.keep(&client)).await);
             // Do not release the lock until the guard is dropped, even after reporting the lock as
             // lost. A loss can be reported before the lease expires, which gives the application

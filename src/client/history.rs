@@ -54,7 +54,9 @@ impl Client {
         let mut lookback = Lookback::new(keys);
         lookback.from = from_revision.map(Position::at);
         lookback.since_millis = since.map(|since| since.as_millis().try_into().unwrap_or(u64::MAX));
-        (lookback.user, lookback.values, lookback.previous_values) = (user, values, values);
+        lookback.user = user;
+        lookback.values = values;
+        lookback.previous_values = values;
         let mut listing = Listing::new(&HistoryPlan { query: lookback, limit });
         let mut changes = Vec::new();
         loop {
@@ -122,10 +124,12 @@ impl Client {
     /// # Errors
     /// [`Error::Denied`] without permission to read the whole prefix.
     pub async fn count(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
-        let detail = Detail::Count;
-        let consistency = Consistency::Linearizable;
-        let mut scan = Scan::default();
-        (scan.prefix, scan.detail, scan.consistency) = (copy(prefix), detail, consistency);
+        let scan = Scan {
+            prefix: copy(prefix),
+            detail: Detail::Count,
+            consistency: Consistency::Linearizable,
+            ..Scan::default()
+        };
         match self.call(Request::List(scan)).await? {
             Response::Counted { count, .. } => Ok(count),
             _ => Err(mismatch()),

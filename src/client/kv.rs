@@ -346,8 +346,9 @@ impl Client {
         self.send_dated(call, &OnceLock::new(), timeout).await
     }
 
-    /// Like `send`, but keeps the date of the write's first attempt in `sent_after`. A caller that
-    /// repeats the write must pass the same date, so that the cluster can recognize a late copy.
+    /// Like `send`, but stores the cluster time from before the write's first attempt in
+    /// `sent_after`. A caller that repeats the write must pass the same `sent_after`, so that the
+    /// cluster can recognize a delayed duplicate.
     #[doc(hidden)]
     pub async fn send_dated(
         &self,
@@ -362,6 +363,7 @@ impl Client {
         if call.is_retryable() {
             return self.cluster.send_dated(call, sent_after, timeout).await;
         }
+
         let started = Instant::now();
         if let Some(numbered) = self.session.next(started) {
             call.request_id = Some(numbered.id());

@@ -154,13 +154,14 @@ impl Opens for NodeConnector {
         self.refused_key.store(refused, Ordering::Relaxed);
         self.logged_in.store(opened.is_ok(), Ordering::Relaxed);
         let is_untrusted = opened.as_ref().is_err_and(|login| login.is_untrusted);
-        let mut since = self.untrusted_series.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stored_series =
+            self.untrusted_series.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_untrusted.store(is_untrusted, Ordering::Relaxed);
         // The host key is verified before the client's key is offered, so a rejected login also
         // shows that the host is trusted.
         let is_verified = opened.is_ok() || refused;
-        let series = if is_verified { None } else { *since };
-        *since = update_series(series, is_untrusted, Instant::now());
+        let series = if is_verified { None } else { *stored_series };
+        *stored_series = update_series(series, is_untrusted, Instant::now());
         opened.map_err(|login| login.error.to_string())
     }
 

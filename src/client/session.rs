@@ -78,7 +78,8 @@ impl Session {
                 if oldest == 0 || open.last + 1 - oldest >= SPAN_MAX {
                     return None;
                 }
-                (open.last, open.used) = (open.last + 1, now);
+                open.last += 1;
+                open.used = now;
                 open.in_flight.insert(open.last);
                 ClientSequence {
                     nonce: open.nonce,

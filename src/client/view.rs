@@ -83,7 +83,8 @@ impl View {
             self.waited = Duration::ZERO;
             let has_changed = result?;
             // A disconnected view counts as reconnected only once it has finished loading.
-            if (!self.mirror.is_loading() && std::mem::take(&mut self.is_cut_off)) || has_changed {
+            let has_reconnected = !self.mirror.is_loading() && std::mem::take(&mut self.is_cut_off);
+            if has_reconnected || has_changed {
                 return Ok(());
             }
         }

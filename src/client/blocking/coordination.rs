@@ -1,8 +1,8 @@
 //! Blocking versions of transactions, watches, leases and locks. Each method has the same name,
-//! behaviour and errors as in the [async client](other::Client).
+//! behaviour and errors as in the [async client](asynchronous::Client).
 
 use super::Client;
-use crate as other;
+use crate as asynchronous;
 use crate::kv::Entry;
 use crate::{
     Attach, Compare, Error, Event, History, HistoryOptions, Item, KeyRange, LeaseId, LeaseInfo,
@@ -10,9 +10,9 @@ use crate::{
 };
 use std::time::Duration;
 
-/// A blocking iterator over the items of an [async watch](other::Watch).
+/// A blocking iterator over the items of an [async watch](asynchronous::Watch).
 #[derive(Debug)]
-pub struct Watch<T = Event>(other::Watch<T>, Client);
+pub struct Watch<T = Event>(asynchronous::Watch<T>, Client);
 
 impl<T> Iterator for Watch<T> {
     type Item = Result<T, Error>;
@@ -22,21 +22,21 @@ impl<T> Iterator for Watch<T> {
     }
 }
 
-/// A wrapper around an [async view](other::View), with a blocking `changed` method.
+/// A wrapper around an [async view](asynchronous::View), with a blocking `changed` method.
 #[derive(Debug)]
-pub struct View(other::View, Client);
+pub struct View(asynchronous::View, Client);
 
 impl View {
-    /// See [`other::View::changed`].
+    /// See [`asynchronous::View::changed`].
     pub fn changed(&mut self) -> Result<(), Error> {
         self.1.wait(self.0.changed())
     }
 }
 
 impl std::ops::Deref for View {
-    type Target = other::View;
+    type Target = asynchronous::View;
 
-    fn deref(&self) -> &other::View {
+    fn deref(&self) -> &asynchronous::View {
         &self.0
     }
 }
@@ -44,33 +44,36 @@ impl std::ops::Deref for View {
 /// A lease that is renewed in the background. Dropping it revokes the lease, and blocks until that
 /// is done.
 #[derive(Debug)]
-pub struct Lease(Option<other::Lease>, Client);
+pub struct Lease(Option<asynchronous::Lease>, Client);
 
 /// A lock that is renewed in the background. Dropping it releases the lock, and blocks until that
 /// is done.
 #[derive(Debug)]
-pub struct Lock(Option<other::Lock>, Client);
+pub struct Lock(Option<asynchronous::Lock>, Client);
 
 /// A key that is attached to a lease, which is renewed in the background. Dropping the registration
 /// deletes the key, and blocks until that is done.
 #[derive(Debug)]
-pub struct Registration(Option<other::Registration>, Client);
+pub struct Registration(Option<asynchronous::Registration>, Client);
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        let _ends_by_its_ttl = self.0.take().map(|it| self.1.wait(it.withdraw()));
+        if let Some(registration) = self.0.take() {
+            // If this fails, the key expires with its lease.
+            let _ = self.1.wait(registration.withdraw());
+        }
     }
 }
 
 const PRESENT_UNTIL_DROP: &str = "the value is present until drop";
 
 impl Lease {
-    /// See [`other::Lease::id`].
+    /// See [`asynchronous::Lease::id`].
     pub fn id(&self) -> LeaseId {
         self.0.as_ref().expect(PRESENT_UNTIL_DROP).id()
     }
 
-    /// See [`other::Lease::is_lost`].
+    /// See [`asynchronous::Lease::is_lost`].
     pub fn is_lost(&self) -> bool {
         self.0.as_ref().expect(PRESENT_UNTIL_DROP).is_lost()
     }
@@ -80,7 +83,7 @@ impl Lease {
         self.1.wait(self.0.as_ref().expect(PRESENT_UNTIL_DROP).lost())
     }
 
-    /// See [`other::Lease::revoke`].
+    /// See [`asynchronous::Lease::revoke`].
     pub fn revoke(mut self) -> Result<(), Error> {
         self.1.wait(self.0.take().expect(PRESENT_UNTIL_DROP).revoke())
     }
@@ -88,27 +91,30 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        let _ends_by_its_ttl = self.0.take().map(|lease| self.1.wait(lease.revoke()));
+        if let Some(lease) = self.0.take() {
+            // If this fails, the lease expires after its TTL.
+            let _ = self.1.wait(lease.revoke());
+        }
     }
 }
 
 impl Lock {
-    /// See [`other::Lock::token`].
+    /// See [`asynchronous::Lock::token`].
     pub fn token(&self) -> u64 {
         self.0.as_ref().expect(PRESENT_UNTIL_DROP).token()
     }
 
-    /// See [`other::Lock::is_held`].
+    /// See [`asynchronous::Lock::is_held`].
     pub fn is_held(&self) -> Compare {
         self.0.as_ref().expect(PRESENT_UNTIL_DROP).is_held()
     }
 
-    /// See [`other::Lock::lease`].
+    /// See [`asynchronous::Lock::lease`].
     pub fn lease(&self) -> LeaseId {
         self.0.as_ref().expect(PRESENT_UNTIL_DROP).lease()
     }
 
-    /// See [`other::Lock::is_lost`].
+    /// See [`asynchronous::Lock::is_lost`].
     pub fn is_lost(&self) -> bool {
         self.0.as_ref().expect(PRESENT_UNTIL_DROP).is_lost()
     }
@@ -118,7 +124,7 @@ impl Lock {
         self.1.wait(self.0.as_ref().expect(PRESENT_UNTIL_DROP).lost())
     }
 
-    /// See [`other::Lock::release`].
+    /// See [`asynchronous::Lock::release`].
     pub fn release(mut self) -> Result<(), Error> {
         self.1.wait(self.0.take().expect(PRESENT_UNTIL_DROP).release())
     }
@@ -126,17 +132,20 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        let _ends_by_its_ttl = self.0.take().map(|lock| self.1.wait(lock.release()));
+        if let Some(lock) = self.0.take() {
+            // If this fails, the lock expires with its lease.
+            let _ = self.1.wait(lock.release());
+        }
     }
 }
 
 impl Client {
-    /// See [`other::Client::txn`].
+    /// See [`asynchronous::Client::txn`].
     pub fn txn(&self, txn: Txn) -> Result<TxnResult, Error> {
         self.wait(self.client.txn(txn))
     }
 
-    /// See [`other::Client::put_with`].
+    /// See [`asynchronous::Client::put_with`].
     pub fn put_with(
         &self,
         key: impl AsRef<[u8]>,
@@ -146,67 +155,67 @@ impl Client {
         self.wait(self.client.put_with(key, value, lease))
     }
 
-    /// See [`other::Client::get_at`].
+    /// See [`asynchronous::Client::get_at`].
     pub fn get_at(&self, key: impl AsRef<[u8]>, revision: u64) -> Result<Entry, Error> {
         self.wait(self.client.get_at(key, revision))
     }
 
-    /// See [`other::Client::count`].
+    /// See [`asynchronous::Client::count`].
     pub fn count(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
         self.wait(self.client.count(prefix))
     }
 
-    /// See [`other::Client::delete_prefix`].
+    /// See [`asynchronous::Client::delete_prefix`].
     pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> Result<u64, Error> {
         self.wait(self.client.delete_prefix(prefix))
     }
 
-    /// See [`other::Client::compact`].
+    /// See [`asynchronous::Client::compact`].
     pub fn compact(&self, revision: u64) -> Result<(), Error> {
         self.wait(self.client.compact(revision))
     }
 
-    /// See [`other::Client::export`].
+    /// See [`asynchronous::Client::export`].
     pub fn export(&self, prefix: impl AsRef<[u8]>) -> Result<Vec<u8>, Error> {
         self.wait(self.client.export(prefix))
     }
 
-    /// See [`other::Client::history`].
+    /// See [`asynchronous::Client::history`].
     pub fn history(&self, keys: KeyRange, options: HistoryOptions) -> Result<History, Error> {
         self.wait(self.client.history(keys, options))
     }
 
-    /// See [`other::Client::import`].
+    /// See [`asynchronous::Client::import`].
     pub fn import(&self, lines: &[u8]) -> Result<u64, Error> {
         self.wait(self.client.import(lines))
     }
 
-    /// See [`other::Client::watch`].
+    /// See [`asynchronous::Client::watch`].
     pub fn watch(&self, keys: KeyRange, options: WatchOptions) -> Result<Watch, Error> {
         Ok(Watch(self.wait(self.client.watch(keys, options))?, self.clone()))
     }
 
-    /// See [`other::Client::observe`].
+    /// See [`asynchronous::Client::observe`].
     pub fn observe(&self, name: impl AsRef<[u8]>) -> Watch<Item> {
         Watch(self.client.observe(name), self.clone())
     }
 
-    /// See [`other::Client::observe_with_vacancies`].
+    /// See [`asynchronous::Client::observe_with_vacancies`].
     pub fn observe_with_vacancies(&self, name: impl AsRef<[u8]>) -> Watch<Option<Item>> {
         Watch(self.client.observe_with_vacancies(name), self.clone())
     }
 
-    /// See [`other::Client::view`].
+    /// See [`asynchronous::Client::view`].
     pub fn view(&self, prefix: impl AsRef<[u8]>) -> View {
         View(self.client.view(prefix), self.clone())
     }
 
-    /// See [`other::Client::lease`].
+    /// See [`asynchronous::Client::lease`].
     pub fn lease(&self, ttl: Duration) -> Result<Lease, Error> {
         Ok(Lease(Some(self.wait(self.client.lease(ttl))?), self.clone()))
     }
 
-    /// See [`other::Client::register`].
+    /// See [`asynchronous::Client::register`].
     pub fn register(
         &self,
         key: impl AsRef<[u8]>,
@@ -216,22 +225,22 @@ impl Client {
         Ok(Registration(Some(self.wait(self.client.register(key, value, ttl))?), self.clone()))
     }
 
-    /// See [`other::Client::lease_info`].
+    /// See [`asynchronous::Client::lease_info`].
     pub fn lease_info(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
         self.wait(self.client.lease_info(id))
     }
 
-    /// See [`other::Client::revoke`].
+    /// See [`asynchronous::Client::revoke`].
     pub fn revoke(&self, id: LeaseId) -> Result<(), Error> {
         self.wait(self.client.revoke(id))
     }
 
-    /// See [`other::Client::lock`].
+    /// See [`asynchronous::Client::lock`].
     pub fn lock(&self, name: impl AsRef<[u8]>, options: LockOptions) -> Result<Lock, Error> {
         Ok(Lock(Some(self.wait(self.client.lock(name, options))?), self.clone()))
     }
 
-    /// See [`other::Client::elect`].
+    /// See [`asynchronous::Client::elect`].
     pub fn elect(
         &self,
         name: impl AsRef<[u8]>,

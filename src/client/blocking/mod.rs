@@ -41,7 +41,9 @@ impl Drop for Background {
     fn drop(&mut self) {
         // Do not wait for the runtime to shut down. It may be running a DNS lookup, which cannot be
         // cancelled and can take a long time.
-        self.0.take().into_iter().for_each(Runtime::shutdown_background);
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 

@@ -1,8 +1,9 @@
-//! Dates writes with the replicated time from a node's greeting.
+//! Adds a *date* to writes: the cluster's replicated time, taken from the node's latest greeting
+//! (its `Hello` frame).
 //!
 //! All attempts of a write carry the time that the client knew before the first of them. The
-//! cluster can then recognize a copy that was delayed on the network, or in this process, for
-//! longer than request ids are kept.
+//! cluster can then recognize a duplicate that was delayed on the network, or in this process, for
+//! longer than the cluster remembers request ids.
 
 use super::RpcClient;
 use paxos_ssh_interface::wire::client_request::{ClientRequest, LATE_WRITES_VERSION};
@@ -10,30 +11,30 @@ use paxos_ssh_interface::wire::rpc::ClusterTime;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// An older time is not used, because a new write would look delayed. Nodes repeat their greeting
-/// every ten seconds.
+/// The time in a greeting that is older than this is not used, because it would make a new write
+/// look delayed. Nodes repeat their greeting every ten seconds.
 const TIME_AGE_MAX: Duration = Duration::from_secs(30);
 
 impl RpcClient {
-    /// Returns a copy of `call` with the date in `first`, which is set now if an earlier attempt
-    /// has not set it. Waits up to `limit` for the server's greeting. Returns `None` if no time is
-    /// known, or if the server does not accept dates.
+    /// Returns a copy of `call` with the date in `sent_after`. Fills that cell if no earlier
+    /// attempt has done so. Waits up to `limit` for the server's greeting. Returns `None` if no
+    /// time is known, or if the server does not accept dates.
     pub(crate) async fn dated(
         &self,
         call: &ClientRequest,
-        first: &OnceLock<ClusterTime>,
+        sent_after: &OnceLock<ClusterTime>,
         limit: Duration,
     ) -> Option<Box<ClientRequest>> {
         if !self.supports_version(LATE_WRITES_VERSION, limit).await.ok()? {
             return None;
         }
-        let greeted = self.shared.lock().time;
-        if let Some((time, arrived)) = greeted
+        let greeting_time = self.shared.lock().time;
+        if let Some((time, arrived)) = greeting_time
             && arrived.elapsed() < TIME_AGE_MAX
         {
-            first.get_or_init(|| time);
+            sent_after.get_or_init(|| time);
         }
-        Some(Box::new(ClientRequest { sent_after: Some(*first.get()?), ..call.clone() }))
+        Some(Box::new(ClientRequest { sent_after: Some(*sent_after.get()?), ..call.clone() }))
     }
 }
 

@@ -107,8 +107,9 @@ pub(crate) type RpcResult = Result<Response, RpcError>;
 /// A call whose caller has not collected the result yet.
 #[derive(Debug)]
 struct PendingCall {
-    /// The call's timeout and the resulting deadline.
-    limit: (Duration, Instant),
+    /// The call's timeout, including `GRACE`.
+    limit: Duration,
+    deadline: Instant,
     /// When the call becomes *late*, so that the caller may try another node. The time is postponed
     /// while the link is busy with this call's bytes or earlier ones. `None` once the call is late.
     late_at: Option<Instant>,
@@ -150,29 +151,30 @@ struct RpcState {
     /// The cluster ID in the server's latest *greeting*, the `Hello` frame with which the server
     /// describes itself.
     cluster_id: Option<ClusterId>,
-    /// The replicated time in that greeting, and when the greeting arrived.
+    /// The cluster's replicated time in that greeting, and when the greeting arrived.
     time: Option<(ClusterTime, Instant)>,
 }
 
 impl RpcState {
     /// Fails the calls that have timed out, marks those that are late, and sets the next alarm.
     fn expire(&mut self, now: Instant) {
-        let mut next = self.watches.expire(now, &mut self.waiting);
+        let mut earliest = self.watches.expire(now, &mut self.waiting);
         for (id, call) in self.waiting.iter_mut().filter(|(_, call)| call.reply.is_none()) {
-            if call.limit.1 <= now {
-                let reason = format!("no response within {}", rounded(call.limit.0));
+            if call.deadline <= now {
+                let reason = format!("no response within {}", rounded(call.limit));
                 call.reply(Err(RpcError::Lost(reason)));
                 continue;
             }
             if call.late_at.is_some_and(|at| at <= now) {
+                // If a slow link explains the delay, check again later. Otherwise the call is late.
                 let ahead = *call.ahead.get_or_insert(self.traffic.arriving(now).unwrap_or(0));
                 call.late_at = self.traffic.delays(*id, ahead, now).then(|| now + GRACE);
                 call.is_late = call.late_at.is_none();
                 call.caller.iter().for_each(Waker::wake_by_ref);
             }
-            next = next.into_iter().chain(call.late_at).chain([call.limit.1]).min();
+            earliest = earliest.into_iter().chain(call.late_at).chain([call.deadline]).min();
         }
-        self.alarm = next.map(|next| next.max(now + SEARCH_INTERVAL_MIN));
+        self.alarm = earliest.map(|at| at.max(now + SEARCH_INTERVAL_MIN));
     }
 }
 
@@ -204,12 +206,13 @@ impl Shared {
         if let Some(reason) = &state.broken {
             return Err(RpcError::NotSent(reason.clone()));
         }
-        let until = now + limit;
+        let deadline = now + limit;
         let late_at = late_after.map(|it| now + it);
-        self.set_alarm(state, late_at.unwrap_or(until));
+        self.set_alarm(state, late_at.unwrap_or(deadline));
         state.next_id += 1;
         let waiting = PendingCall {
-            limit: (limit, until),
+            limit,
+            deadline,
             late_at,
             is_late: false,
             ahead: None,

@@ -44,7 +44,8 @@ struct Watch {
     next: Poll,
     /// The id of the request with credit, until its last response arrives.
     request: Option<u64>,
-    /// Whether that request has had a response. Until then, cancellation may leave it unsent.
+    /// Whether `request` has had a response. Until then, the request may never have been sent,
+    /// because its caller may have been cancelled.
     is_confirmed: bool,
     /// The longest time that the node waits before it sends the next page.
     wait: Duration,
@@ -65,7 +66,10 @@ impl Watch {
     /// Gives a response to `call`. Returns whether the watch is still busy.
     fn deliver(&mut self, result: RpcResult, call: &mut PendingCall) -> bool {
         let next = events_of(&result).map(|page| page.next);
-        (self.next.from, self.caller) = (next.unwrap_or(self.next.from), None);
+        if let Some(position) = next {
+            self.next.from = position;
+        }
+        self.caller = None;
         self.used = Instant::now();
         call.reply(result);
         next.is_some()
@@ -116,8 +120,9 @@ impl BusyWatches {
         true
     }
 
-    /// Tries to free an entry. A lock's waiter, for example, leaves one behind after a single page.
-    /// Watcher IDs are random, so the ID that follows `watcher` is a random candidate.
+    /// Tries to evict one unused watch, and returns whether it did. A client that waits for a lock,
+    /// for example, abandons its watch after a single page. Only the watch whose ID follows
+    /// `watcher` is considered. Watcher IDs are random, so this is a random choice.
     fn evict_near(&mut self, watcher: u64) -> bool {
         let candidate = self.by_watcher.range(watcher..).chain(&self.by_watcher).next();
         let unused = candidate.filter(|(_, it)| it.request.is_none() && it.unread.is_empty());
@@ -125,7 +130,9 @@ impl BusyWatches {
         self.by_watcher.remove(&id).is_some()
     }
 
-    /// Starts the call `id`, which is already in `waiting`.
+    /// Decides how the poll with the call ID `id` gets its page: from the unread pages, from the
+    /// next page that the node pushes, or with a request of its own. The call is already in
+    /// `waiting`.
     pub(super) fn poll(
         &mut self,
         id: u64,
@@ -146,7 +153,9 @@ impl BusyWatches {
                 return Source::Pushed;
             }
             if watch.request.is_none() {
-                (watch.request, watch.caller, watch.is_confirmed) = (Some(id), Some(id), false);
+                watch.request = Some(id);
+                watch.caller = Some(id);
+                watch.is_confirmed = false;
                 watch.wait = timeout.min(Duration::from_millis(poll.wait_millis));
                 self.by_request.insert(id, poll.watcher);
                 return Source::Request(Some(CREDIT));
@@ -177,6 +186,7 @@ impl BusyWatches {
     ) {
         let watch = self.by_watcher.get_mut(&watcher).expect("every request has a watch");
         watch.is_confirmed = true;
+        // The last response to a request ends its credit.
         if let Some(id) = watch.request.take_if(|_| !is_continued(body)) {
             self.by_request.remove(&id);
         }

@@ -46,8 +46,10 @@ impl Traffic {
     /// do not count, because a stalled node still serves local reads. The exception is `ahead`, the
     /// response that was already arriving when the call was first due.
     pub(super) fn delays(&self, id: u64, ahead: u64, now: Instant) -> bool {
-        self.arriving(now).is_some_and(|arriving| arriving <= id || arriving == ahead)
-            || (self.newest_answered < id && self.upload.has_advanced_within(GRACE))
+        let is_downloading =
+            self.arriving(now).is_some_and(|arriving| arriving <= id || arriving == ahead);
+        let is_uploading = || self.newest_answered < id && self.upload.has_advanced_within(GRACE);
+        is_downloading || is_uploading()
     }
 }
 
@@ -67,7 +69,7 @@ impl RpcClient {
         };
         if must_ping && let Some(connection) = connection.cloned() {
             let shared = Arc::clone(&self.shared);
-            // Other calls rely on this ping, so it must outlast a cancellation of this one.
+            // Other calls rely on this ping, so it must continue even if this call is cancelled.
             tokio::spawn(async move {
                 if tokio::time::timeout(2 * GRACE, connection.receipt(&[])).await == Ok(true) {
                     shared.lock().traffic.ping_answered = Some(Instant::now());

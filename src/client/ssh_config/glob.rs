@@ -75,7 +75,7 @@ fn tokens(pattern: &str) -> Vec<Token> {
 /// Parses the text after a `[`. Returns the set and the remaining text, or `None` without a `]`.
 fn set(text: &[char]) -> Option<(Token, &[char])> {
     let is_negated = text.first() == Some(&'!');
-    let mut rest = &text[usize::from(is_negated)..];
+    let mut rest = if is_negated { &text[1..] } else { text };
     let mut ranges = Vec::new();
     loop {
         let (range, after) = match rest {

@@ -114,8 +114,12 @@ impl Node {
     pub fn files(&self) -> Vec<PathBuf> {
         let Some(files) = &self.files else { return Vec::new() };
         let keys = files.keys();
-        let implied = keys.iter().filter(|_| files.certificates.is_empty());
-        let implied: Vec<PathBuf> = implied.map(|key| with_suffix(key, "-cert.pub")).collect();
+        // Without a `CertificateFile`, each key's certificate is expected next to the key.
+        let implied: Vec<PathBuf> = if files.certificates.is_empty() {
+            keys.iter().map(|key| with_suffix(key, "-cert.pub")).collect()
+        } else {
+            Vec::new()
+        };
         let revoked = self.revoked.paths();
         [&files.known_hosts[..], &keys, &files.certificates, &implied, &revoked, &files.included]
             .concat()
@@ -153,6 +157,8 @@ impl Files {
         if let ([], [only]) = (&self.keys[..], &self.certificates[..]) {
             load_certificate(only)?;
         }
+
+        // `load(None)` loads the identities of the ssh-agent.
         let load = |key: Option<&Path>| load_identities(key, &self.certificates, agent);
         let mut all = if self.keys.is_empty() && agent.is_some() { load(None) } else { Vec::new() };
         match (&self.keys[..], &self.certificates[..]) {
@@ -317,31 +323,33 @@ impl SshConfig {
     }
 
     fn parse(path: &Path, text: &str) -> Result<SshConfig, ConfigError> {
-        let wrong = |(Location { path, line }, reason): Fault| ConfigError::Line {
+        let line_error = |(Location { path, line }, reason): Fault| ConfigError::Line {
             path: path.to_path_buf(),
             line,
             reason,
         };
         let mut includes = Includes::default();
-        let sections = sections(path, text, Vec::new(), &mut includes).map_err(wrong)?;
-        let Names { mut nodes, mut others } = nodes::names(path, &sections).map_err(wrong)?;
+        let sections = sections(path, text, Vec::new(), &mut includes).map_err(line_error)?;
+        let Names { mut nodes, mut others } = nodes::names(path, &sections).map_err(line_error)?;
         // A host counts as a node if its `HostKeyAlias` has the form `NODE.CLUSTER.paxos`. If no
         // host has such an alias, treat all hosts except the bastions as nodes. The user then gets
         // an error about the missing alias, instead of an empty list of nodes.
-        let is_incomplete = nodes.is_empty();
-        if is_incomplete {
+        let lacks_aliases = nodes.is_empty();
+        if lacks_aliases {
             nodes = std::mem::take(&mut others);
         }
+
         let block = |name: &String| {
             check_jump_loop(name, &sections)?;
             HostBlock::of(name, &sections)
         };
         let hosts: Result<Vec<_>, Fault> = nodes.into_iter().map(block).collect();
-        let mut hosts = hosts.map_err(wrong)?;
-        let jumps: BTreeSet<String> = hosts.iter().flat_map(HostBlock::bastions).collect();
-        hosts.retain(|host| !is_incomplete || !jumps.contains(&host.name));
+        let mut hosts = hosts.map_err(line_error)?;
+        let bastions: BTreeSet<String> = hosts.iter().flat_map(HostBlock::bastions).collect();
+        hosts.retain(|host| !lacks_aliases || !bastions.contains(&host.name));
         let others: Vec<String> =
-            others.into_iter().filter(|name| !jumps.contains(*name)).cloned().collect();
+            others.into_iter().filter(|name| !bastions.contains(*name)).cloned().collect();
+
         let warnings = warnings::find(&sections, &hosts, &others);
         let included = includes.sources.into_iter().collect();
         Ok(SshConfig { path: path.to_owned(), included, hosts, others, warnings })
@@ -399,23 +407,24 @@ impl SshConfig {
             let text = text.clone();
             ConfigError::Expansion { path, name, option, text, reason }
         };
-        let filled = |option, text: &String| {
+        let expand_path = |option, text: &String| {
             host.path(text).map_err(|reason| bad_path(option, text, reason))
         };
+
         let mut revoked = RevokedHosts::default();
         for text in host.revoked_host_keys.iter().flatten() {
-            let added = revoked.add(filled("RevokedHostKeys", text)?);
+            let added = revoked.add(expand_path("RevokedHostKeys", text)?);
             added.map_err(|error| bad_path("RevokedHostKeys", text, error.to_string()))?;
         }
         let paths = |option, texts: &[String]| -> Result<Vec<PathBuf>, ConfigError> {
-            texts.iter().map(|text| filled(option, text)).collect()
+            texts.iter().map(|text| expand_path(option, text)).collect()
         };
         let agent = match &host.identity_agent {
             Some(text) if text == "none" => None,
             Some(text) if text.starts_with('$') && !text.starts_with("${") => {
                 environment::path(&text[1..])
             }
-            Some(text) if text != "SSH_AUTH_SOCK" => Some(filled("IdentityAgent", text)?),
+            Some(text) if text != "SSH_AUTH_SOCK" => Some(expand_path("IdentityAgent", text)?),
             _ => agent.map(Path::to_owned),
         };
         let files = Files {
@@ -426,6 +435,7 @@ impl SshConfig {
             identities_only: host.identities_only == Some(true),
             included: Arc::clone(&self.included),
         };
+
         let check = files.host_check(&alias).map_err(credentials)?;
         let (identity, others) = files.identities().map_err(credentials)?;
         let endpoint = Endpoint {

@@ -45,9 +45,11 @@ pub(super) fn names<'a>(main_file: &Path, sections: &'a [Section]) -> Result<Nam
     let hosts = sections.iter().flat_map(names_in).filter(|name| seen.insert(*name));
     let hosts: Vec<_> = hosts.map(|name| (name, alias_of(name, sections))).collect();
     let aliases = hosts.iter().filter_map(|(_, alias)| alias.as_ref());
-    let own_aliases = aliases.filter(|alias| *alias.at.path == *main_file);
-    let mut clusters: BTreeSet<String> = own_aliases.map(|alias| alias.cluster.clone()).collect();
-    let is_selected = !clusters.is_empty();
+    let main_file_aliases = aliases.filter(|alias| *alias.at.path == *main_file);
+    let mut clusters: BTreeSet<String> =
+        main_file_aliases.map(|alias| alias.cluster.clone()).collect();
+    let main_file_has_nodes = !clusters.is_empty();
+
     let mut names = Names::default();
     for (name, alias) in hosts {
         let Some(Alias { cluster, at }) = alias else {
@@ -56,7 +58,7 @@ pub(super) fn names<'a>(main_file: &Path, sections: &'a [Section]) -> Result<Nam
         };
         match clusters.first() {
             Some(_) if clusters.contains(&cluster) => names.nodes.push(name),
-            Some(_) if is_selected => {}
+            Some(_) if main_file_has_nodes => {}
             Some(first) => {
                 let reason = format!(
                     "the included files have nodes of the clusters {first} and {cluster}; use the \

@@ -99,20 +99,21 @@ impl Question {
         Question { request, purpose, requester, visibility, context: NodeContext::default() }
     }
 
+    /// Returns the outcome of the applied write whose results this query requests, if any.
     fn applied(&self) -> Option<TxnOutcome> {
         if let Purpose::Results(outcome) = self.purpose { Some(outcome) } else { None }
     }
 
     /// Returns the lowest and highest revision that the query refers to, if it refers to any.
     pub fn revisions(&self) -> Option<(u64, u64)> {
-        let mut both = self.applied().map(|outcome| (outcome.revision, outcome.revision));
+        let mut bounds = self.applied().map(|outcome| (outcome.revision, outcome.revision));
         self.request.parts(&mut |part| {
-            if let Part::Revision(named) = part {
-                let (lowest, highest) = both.unwrap_or((named, named));
-                both = Some((lowest.min(named), highest.max(named)));
+            if let Part::Revision(revision) = part {
+                let (lowest, highest) = bounds.unwrap_or((revision, revision));
+                bounds = Some((lowest.min(revision), highest.max(revision)));
             }
         });
-        both
+        bounds
     }
 }
 
@@ -357,10 +358,10 @@ impl<S: ReadEngine> View<S> {
             let (succeeded, results) = Replay::new(self, self.revision(), false, meter).run(txn)?;
             return Ok(TxnResult { succeeded, revision: self.revision(), results: Some(results) });
         };
-        let before = revision.saturating_sub(wrote.into());
-        let is_kept = before + 1 >= self.history().first() && revision <= self.revision();
+        let before = if wrote { revision.saturating_sub(1) } else { revision };
+        let is_in_history = before + 1 >= self.history().first() && revision <= self.revision();
         let replayed =
-            is_kept.then(|| Replay::new(self, before, wrote, meter).run(txn).ok()).flatten();
+            is_in_history.then(|| Replay::new(self, before, wrote, meter).run(txn).ok()).flatten();
         Ok(TxnResult { succeeded, revision, results: replayed.map(|(_, results)| results) })
     }
 }
@@ -382,7 +383,8 @@ struct Replay<'a, S> {
 
 impl<'a, S: ReadEngine> Replay<'a, S> {
     fn new(view: &'a View<S>, revision: u64, wrote: bool, meter: &'a Meter<'a>) -> Replay<'a, S> {
-        let [before, now] = [revision; 2].map(|revision| Past::at(view, revision, meter));
+        let before = Past::at(view, revision, meter);
+        let now = Past::at(view, revision, meter);
         Replay { view, meter, before, now, budget: RESPONSE_BYTES_MAX, wrote }
     }
 

@@ -50,8 +50,9 @@ fn root_keys(signed: &[u8]) -> BTreeSet<&[u8]> {
 /// Returns the indexes of the obsolete bundles in `kept`, which is ordered oldest first. The
 /// indexes are in descending order, so the caller can remove them one by one.
 ///
-/// A bundle is needed if it is recent, or if it is the first or the last to link its root keys.
-/// Every revocation during a root key rotation publishes another bundle with the same root keys.
+/// A bundle is needed if it is recent, or if it is the first or the last to list a certain set of
+/// several root keys. There can be many bundles in between, because every revocation during a root
+/// key rotation publishes another bundle with the same root keys.
 ///
 /// Each bundle is given with its epoch. A bundle that is published again counts once, at its first
 /// position, so that its copies cannot displace other bundles.
@@ -59,13 +60,13 @@ pub fn obsolete(kept: &[(u64, Bytes)]) -> Vec<usize> {
     let is_copy = |index: usize| kept[..index].contains(&kept[index]);
     let distinct: Vec<usize> = (0..kept.len()).filter(|index| !is_copy(*index)).collect();
     let roots: Vec<_> = distinct.iter().map(|index| root_keys(&kept[*index].1)).collect();
-    let is_link = |place: usize| {
-        let own = &roots[place];
-        let is_repeated = roots[..place].contains(own) && roots[place + 1..].contains(own);
-        own.len() > 1 && !is_repeated
+    let is_link = |position: usize| {
+        let keys = &roots[position];
+        let is_repeated = roots[..position].contains(keys) && roots[position + 1..].contains(keys);
+        keys.len() > 1 && !is_repeated
     };
     let is_needed = |index: usize| match distinct.binary_search(&index) {
-        Ok(place) => place + RECENT_BUNDLES >= distinct.len() || is_link(place),
+        Ok(position) => position + RECENT_BUNDLES >= distinct.len() || is_link(position),
         Err(_) => false,
     };
     (0..kept.len()).rev().filter(|index| !is_needed(*index)).collect()

@@ -67,8 +67,8 @@ impl TxnCost {
             if self.compared_rows > COMPARED_ROWS_MAX {
                 return;
             }
-            let is_one = matches!(compare.keys, KeyRange::Key(_));
-            let keys = if is_one { 1 } else { count_keys(rows, &compare.keys) };
+            let is_single_key = matches!(compare.keys, KeyRange::Key(_));
+            let keys = if is_single_key { 1 } else { count_keys(rows, &compare.keys) };
             self.compared_rows += keys;
             if let Target::Value(value) = &compare.target {
                 self.compared_bytes += keys * value.len() as u64;
@@ -169,9 +169,8 @@ impl Request {
         parts
             + match self {
                 Request::Txn { txn, .. } if parts > LARGE_WORK => {
-                    // The first factor is 1 if any part depends on the stored data, and otherwise
-                    // 0.
-                    txn.work_in(None::<&R>).min(1) * UNCOUNTED_WORK
+                    let depends_on_data = txn.work_in(None::<&R>) > 0;
+                    if depends_on_data { UNCOUNTED_WORK } else { 0 }
                 }
                 Request::Txn { txn, .. } => txn.work_in(rows),
                 Request::DeleteRange(keys) => range_work(rows, keys),

@@ -191,39 +191,48 @@ impl History {
         let mut at = from;
         let key_cost = key_work(keys.start());
         let mut search = Search::new(order, self, keys);
+
+        // `index` and `at` both locate the next change to examine.
         let next = loop {
             let Some(change) = self.get(index).filter(|change| change.revision <= last) else {
                 let end = if planted!(WatchRepeatsRevision) { last } else { last + 1 };
                 break from.max(Position::at(end));
             };
-            let is_next = change.revision > at.revision;
-            at = if is_next { Position::at(change.revision) } else { at };
+            let starts_revision = change.revision > at.revision;
+            if starts_revision {
+                at = Position::at(change.revision);
+            }
             let is_full = events.len() >= PAGE_EVENTS || bytes >= PAGE_BYTES;
-            if (is_full && is_next) || bytes >= PAGE_BYTES_MAX || spent >= PAGE_WORK_MAX {
+            if (is_full && starts_revision) || bytes >= PAGE_BYTES_MAX || spent >= PAGE_WORK_MAX {
                 break at;
             }
+
             while runs.next_if(|run| run.end <= at).is_some() {}
             // The number of changes to advance by. After a change that does not match, skip ahead
-            // by binary search within a run, or else with the index by key.
-            let mut passed = 1;
+            // by binary search within a run, or else with the `KeyOrder` index.
+            let mut advance = 1;
             if keys.contains(&change.key) {
                 events.push(Event::of(change, previous));
                 bytes += events.last().map_or(0, Event::bytes);
             } else if let Some(run) = runs.peek().filter(|run| run.start <= at) {
                 let end = index + (run.end.offset - at.offset) as usize;
-                passed = self.skip_sorted(index..end, keys) - index;
+                advance = self.skip_sorted(index..end, keys) - index;
                 spent += SEARCH_WORK * key_cost;
             } else if !is_full {
-                let (next, searched) = search.after_miss(index);
-                spent += searched * key_cost;
-                if next - index > SEARCH_WORK
-                    && let Some(last_passed) = self.position_of(next - 1)
+                let (candidate, search_work) = search.after_miss(index);
+                spent += search_work * key_cost;
+                // Finding a position costs a binary search, so skip only if that saves work.
+                if candidate - index > SEARCH_WORK
+                    && let Some(last_skipped) = self.position_of(candidate - 1)
                 {
-                    (index, at, spent) = (next - 1, last_passed, spent + SEARCH_WORK);
+                    index = candidate - 1;
+                    at = last_skipped;
+                    spent += SEARCH_WORK;
                 }
             }
-            (index, spent) = (index + passed, spent + key_cost);
-            at.offset += passed as u64;
+            index += advance;
+            spent += key_cost;
+            at.offset += advance as u64;
         };
         let work = spent + events.len() * EVENT_WORK + bytes / BYTES_PER_UNIT;
         Ok((Events { events, next }, work))

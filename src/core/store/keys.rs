@@ -92,7 +92,7 @@ impl<E: Engine> Writer<'_, E> {
     /// Expires any overdue leases that the request uses. At cluster version 5 and later, also
     /// rejects a request that exceeds a cost limit or uses a lease without permission.
     fn admit(&mut self, request: &Request) -> Result<(), Refusal> {
-        // The client, unless it may write all keys.
+        // `None` if the client may write all keys, and so needs no permission check.
         let restricted = self.requester.filter(|client| client.scope.is_some());
         if matches!(request, Request::Txn { .. }) || restricted.is_some() {
             request.parts(&mut |part| {
@@ -141,7 +141,9 @@ impl<E: Engine> Writer<'_, E> {
             }
             Request::Begin => {
                 // Advance the revision only if the history is empty.
-                self.meta.revision += u64::from(self.meta.revision <= self.oldest);
+                if self.meta.revision <= self.oldest {
+                    self.meta.revision += 1;
+                }
                 Ok(written(self.meta.revision))
             }
             Request::Import(part) => return self.import(part),
@@ -232,32 +234,34 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Writes a key at the current revision.
     fn store_row(&mut self, key: &[u8], value: &[u8], attach: Attach) {
-        // `had` receives the key's previous lease.
         let mod_revision = self.meta.revision;
-        let mut had = None;
+        let mut previous_lease = None;
         let mut lease = match attach {
             Attach::None | Attach::Keep => None,
             Attach::Lease(id) => Some(id),
             Attach::Ttl(seconds) => self.grant(None, seconds).ok(),
         };
-        let rows = self.write_key(key, |row| {
+        let (old_row, new_row) = self.write_key(key, |row| {
             let current = row.map(|row| split_key_value(row).0);
-            had = current.and_then(|found| found.lease);
+            previous_lease = current.and_then(|existing| existing.lease);
             if attach == Attach::Keep {
-                lease = had;
+                lease = previous_lease;
             }
             let (create_revision, version) = match current {
-                Some(found) => (found.create_revision, found.version + 1),
+                Some(existing) => (existing.create_revision, existing.version + 1),
                 None => (mod_revision, 1),
             };
             encode_key_value(Revisions { create_revision, mod_revision, version, lease }, value)
         });
-        self.meta.keys += u64::from(rows.0.is_none());
-        if let (Attach::Ttl(_), Some(id)) = (attach, lease) {
-            self.record_holder_of_key(id, key, had);
+
+        if old_row.is_none() {
+            self.meta.keys += 1;
         }
-        self.attach(key, had, lease);
-        self.key_written(key, rows);
+        if let (Attach::Ttl(_), Some(id)) = (attach, lease) {
+            self.record_holder_of_key(id, key, previous_lease);
+        }
+        self.attach(key, previous_lease, lease);
+        self.key_written(key, (old_row, new_row));
     }
 
     fn remove_row(&mut self, key: &[u8], lease: Option<LeaseId>) {
@@ -293,16 +297,19 @@ impl<E: Engine> Writer<'_, E> {
     /// writes.
     fn txn(&mut self, txn: &Txn) -> Result<TxnOutcome, Refusal> {
         let meter = Meter::unlimited();
-        let mut path = Vec::new();
+        let mut operations = Vec::new();
         let taken = txn.evaluate(self, &meter);
         self.read_work += meter.work();
-        add_operations(txn, &taken, &mut path);
-        path.iter().try_for_each(|operation| self.check_operation(operation))?;
+        add_operations(txn, &taken, &mut operations);
+        operations.iter().try_for_each(|operation| self.check_operation(operation))?;
+
         // All writes share this revision. The store advances to it only if something is written.
         let revision = self.meta.revision + 1;
-        for operation in path.into_iter().take(if planted!(TxnTorn) { 1 } else { usize::MAX }) {
+        for operation in operations.into_iter().take(if planted!(TxnTorn) { 1 } else { usize::MAX })
+        {
             match operation {
                 Op::Put { key, value, lease, .. } => {
+                    // A put without a value keeps the key's current value.
                     let kept = if value.is_none() { self.shared(Space::Keys, key) } else { None };
                     let value =
                         value.as_deref().or(kept.as_deref().map(|it| split_key_value(it).1));

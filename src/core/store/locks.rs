@@ -138,7 +138,8 @@ impl Contender {
         (self.token.unwrap_or(u64::MAX), &self.key)
     }
 
-    /// Returns how many candidates decide the contender's status, including the contender itself.
+    /// Returns how many keys of the queue are needed to determine the contender's status: its own
+    /// key, and `holders` keys ahead of it.
     pub fn candidates_needed(&self) -> usize {
         self.holders as usize + 1
     }
@@ -225,7 +226,8 @@ impl Contender {
     /// share one key. Suppose that one request acquires the lock just as the other gives up.
     /// Deleting the key would then release a lock that the client believes it holds.
     pub fn leave(&self) -> Txn {
-        // A key ahead must be unchanged, because it also leaves the queue by losing its lease.
+        // It is not enough that the keys ahead still exist. They must be unchanged, because a key
+        // also leaves the queue if it is overwritten without a lease.
         let is_unchanged = |(key, revision): &(Bytes, u64)| Compare::revision(key, *revision);
         let compares = self.ahead.iter().take(TXN_OPERATIONS_MAX).map(is_unchanged).collect();
         Txn { compares, ..Txn::of(vec![Op::delete(&self.key)]) }
@@ -248,7 +250,8 @@ impl Contender {
         self.judge_keys(candidates.last(), candidates.iter().rev(), false)
     }
 
-    /// `keys` are keys under `NAME/`, the newest first. `has_more` means that there are older ones.
+    /// Determines the contender's status. `own` is its own key, and `keys` are keys under `NAME/`,
+    /// newest first. `has_more` means that there are older keys than those.
     fn judge_keys<'a>(
         &mut self,
         own: Option<&Item>,
@@ -266,11 +269,13 @@ impl Contender {
             }
             return Standing::Gone;
         };
+
         let is_ahead = |item: &&Item| {
             is_candidate(self.name(), item) && queue_position(item) < queue_position(own)
         };
         let ahead: Vec<&Item> = keys.filter(is_ahead).collect();
         self.ahead = ahead.iter().map(|item| (item.key.clone(), item.revision)).collect();
+
         let capacity = self.holders + u64::from(planted!(OneHolderTooMany));
         // A semaphore is shared only with contenders that have the same value, which is the number
         // of holders.

@@ -58,7 +58,7 @@ pub struct Contents {
     pub command: Option<Command>,
     pub upkeep: Option<Upkeep>,
     pub renewal: Option<Renewal>,
-    /// No copy of the command's write was sent before this time. See `sessions`.
+    /// The client first sent the write at or after this time. See "Late writes" in `sessions`.
     pub sent_after: Option<ClusterTime>,
 }
 
@@ -100,7 +100,6 @@ impl<E: Engine> Store<E> {
         let order = TermTracker::of(engine.peek(Space::Meta, &LEADERSHIP_KEY, decode_leadership));
         let leases = LeaseTotals::of(&engine);
         let history = History::after(meta.revision);
-        let (early_bundles, changed_keys) = Default::default();
         let history_limit = history_limit(&engine);
         Store {
             engine,
@@ -108,8 +107,8 @@ impl<E: Engine> Store<E> {
             leases,
             history,
             order,
-            early_bundles,
-            changed_keys,
+            early_bundles: EarlyBundles::default(),
+            changed_keys: Vec::new(),
             history_limit,
             work: 0,
             totals: PrefixTotals::default(),
@@ -156,7 +155,8 @@ impl<E: Engine> Store<E> {
         for space in PER_CLUSTER_SPACES {
             engine.range(space, Bound::Unbounded).for_each(|(key, _)| change(space, key, None));
         }
-        (meta.sessions, meta.requests) = (0, 0);
+        meta.sessions = 0;
+        meta.requests = 0;
         meta.cluster_version = meta.cluster_version.max(cluster_version);
         change(Space::Meta, BUNDLE_KEY, None);
         change(Space::Meta, LEADERSHIP_KEY, None);
@@ -173,10 +173,10 @@ impl<E: Engine> Store<E> {
     pub fn continue_at_revision(self, revision: u64) -> Store<E> {
         let Store { mut engine, mut meta, leases, mut early_bundles, mut changed_keys, .. } = self;
         meta.revision = meta.revision.max(revision);
-        let sums = (meta, leases, 0);
+        let state = (meta, leases, 0);
         let counts = (&mut SessionCounts::default(), &mut LeaseShares::default());
         let mut writer =
-            Writer::new(&mut engine, sums, &mut early_bundles, &mut changed_keys, counts);
+            Writer::new(&mut engine, state, &mut early_bundles, &mut changed_keys, counts);
         if meta.cluster_version >= HISTORY_VERSION {
             writer.restart_leases();
         }
@@ -234,6 +234,7 @@ impl<E: Engine> Store<E> {
 
     /// Returns the number of request IDs stored for a certificate, across all of its users.
     pub fn request_ids_of(&self, certificate: &str) -> u64 {
+        // Each stored ID starts with the certificate's name and a newline.
         let [start, end] = [b'\n', b'\n' + 1].map(|end| [certificate.as_bytes(), &[end]].concat());
         self.engine.count_between(Space::Requests, &start, Some(&end))
     }
@@ -388,7 +389,7 @@ impl<E: Engine> Store<E> {
         leases::of_key(&self.engine, key).is_some()
     }
 
-    /// Returns whether the key has a lease that ends once the key gets another one.
+    /// Returns whether `key` is the only key of a lease that a put with a TTL created.
     pub fn has_own_lease(&self, key: &[u8]) -> bool {
         leases::ends_with_key(&self.engine, key)
     }
@@ -487,6 +488,7 @@ impl<E: Engine> Store<E> {
         let command = contents.command.as_ref();
         let upkeep = contents.upkeep;
         assert_eq!(slot, self.meta.applied.next(), "slots are applied in order and without gaps");
+
         // Compact before applying the slot, so that watches can still read this slot's changes.
         if !planted!(HistoryUnbounded)
             && let Some(limit) = self.history_limit
@@ -494,29 +496,32 @@ impl<E: Engine> Store<E> {
         {
             self.history.compact(first, self.meta.revision);
         }
-        let sums = (self.meta, self.leases, self.history.oldest());
+
+        let state = (self.meta, self.leases, self.history.oldest());
         let mut writer = Writer::new(
             &mut self.engine,
-            sums,
+            state,
             &mut self.early_bundles,
             &mut self.changed_keys,
             (&mut self.sessions, &mut self.lease_shares),
         );
         writer.requester = command.and_then(|command| command.requester.as_ref());
-        let before = self.order.latest();
-        let counts = self.order.observe(mark, upkeep) == EntryValidity::Valid;
-        if counts {
+
+        let term_before = self.order.latest();
+        let is_valid = self.order.observe(mark, upkeep) == EntryValidity::Valid;
+        if is_valid {
             writer.advance_time(stamp);
         }
         writer.begin(slot);
         match self.order.latest() {
-            latest if latest == before => {}
+            latest if latest == term_before => {}
             Some(latest) => writer.put(Space::Meta, &LEADERSHIP_KEY, &encode_leadership(latest)),
             None => writer.delete(Space::Meta, &LEADERSHIP_KEY),
         }
-        if planted!(ElectionResetsLeases) && self.order.latest() != before {
+        if planted!(ElectionResetsLeases) && self.order.latest() != term_before {
             writer.restart_leases();
         }
+
         // Expire sessions before running the command, so that it fails if its session just expired.
         writer.expire_sessions();
         writer.expire_request_ids();
@@ -525,30 +530,31 @@ impl<E: Engine> Store<E> {
             writer.apply_upkeep(upkeep);
         }
         writer.expire_leases();
-        if counts && let Some(renewal) = contents.renewal.as_ref() {
+        if is_valid && let Some(renewal) = contents.renewal.as_ref() {
             writer.renew(&renewal.leases);
         }
         let result = match command {
-            Some(command) if counts => Some(writer.run(slot, command, contents.sent_after)),
+            Some(command) if is_valid => Some(writer.run(slot, command, contents.sent_after)),
             _ => None,
         };
+
         self.work += 1 + writer.work();
-        let (sums, edits) = writer.finish();
+        let (state, edits) = writer.finish();
         if let Some(Upkeep::HistoryLimit(_)) = upkeep {
             self.history_limit = history_limit(&self.engine);
         }
-        let has_history = self.meta.cluster_version >= HISTORY_VERSION;
-        (self.meta, self.leases) = sums;
+        let keeps_history = self.meta.cluster_version >= HISTORY_VERSION;
+        (self.meta, self.leases) = state;
         if self.totals.has_any() {
             self.totals.add(&self.changed_keys);
         }
-        if has_history {
+        if keeps_history {
             self.add_to_history(&edits, command.and_then(|it| it.requester.as_ref()));
         } else {
             self.changed_keys.clear();
             self.history.compact(u64::MAX, self.meta.revision);
         }
-        if edits.has_gap || !has_history {
+        if edits.has_gap || !keeps_history {
             self.history.invalidate_compacted();
         }
         self.changed_keys.shrink_to(CHANGED_KEYS_KEPT);
@@ -557,10 +563,11 @@ impl<E: Engine> Store<E> {
 
     fn add_to_history(&mut self, edits: &HistoryEdits, client: Option<&Requester>) {
         let Store { history, meta, changed_keys, .. } = self;
-        let mut own = &edits.expiry_revisions[..];
-        for (changed, (key, [before, after])) in changed_keys.drain(..).enumerate() {
-            own = &own[own.partition_point(|(end, _)| *end <= changed)..];
-            let (revision, client) = match own.first() {
+        // The keys of an expired lease were deleted in a revision of their own, and by no client.
+        let mut expiries = &edits.expiry_revisions[..];
+        for (index, (key, [before, after])) in changed_keys.drain(..).enumerate() {
+            expiries = &expiries[expiries.partition_point(|(end, _)| *end <= index)..];
+            let (revision, client) = match expiries.first() {
                 Some((_, revision)) => (*revision, None),
                 None => (meta.revision, client),
             };

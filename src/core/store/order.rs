@@ -68,6 +68,7 @@ impl TermTracker {
             return EntryValidity::Void;
         }
         self.latest = self.latest.max(leadership);
+        // The latest term is known again once a leader has applied all of the skipped entries.
         self.unseen.take_if(|unseen| mark.is_some_and(|mark| mark.applied >= *unseen));
         if self.unseen.is_some() { EntryValidity::Unknown } else { EntryValidity::Valid }
     }

@@ -124,10 +124,16 @@ impl<'a, S: ReadEngine> Past<'a, S> {
     /// Counts the keys in the read's range, by reverting later changes in the current count.
     fn count(&self, read: &RangeRead) -> u64 {
         let now = count_now(self.view, read);
-        let (created, deleted) = self.later(read).fold((0, 0), |(created, deleted), change| {
-            let [is_new, is_gone] = [&change.before, &change.after].map(|row| row.is_none());
-            (created + u64::from(is_new), deleted + u64::from(is_gone))
-        });
+        let mut created: u64 = 0;
+        let mut deleted: u64 = 0;
+        for change in self.later(read) {
+            if change.before.is_none() {
+                created += 1;
+            }
+            if change.after.is_none() {
+                deleted += 1;
+            }
+        }
         (now + deleted).saturating_sub(created)
     }
 
@@ -167,6 +173,7 @@ impl<S: ReadEngine> Keys for PastKeys<'_, S> {
     fn rows_from(&self, start: &[u8], mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool) {
         let first = self.replaced.partition_point(|(key, _)| *key < start);
         let mut replaced = self.replaced[first..].iter().peekable();
+        // Merge the replaced rows with the current rows, in key order.
         let mut proceed = true;
         self.past.view.rows().scan(Space::Keys, Bound::Included(start), |key, row| {
             while let Some((earlier, row)) = replaced.next_if(|(it, _)| proceed && *it <= key) {
@@ -232,9 +239,9 @@ impl<'a> Selection<'a> {
         self.bytes += self.bytes_of(&item);
         self.new_key_bytes += key.len();
         self.items.push(item);
-        let is_large = self.items.len() >= 2 * self.kept + SPARE_ITEMS
+        let is_trim_due = self.items.len() >= 2 * self.kept + SPARE_ITEMS
             || self.new_key_bytes >= SPARE_KEY_BYTES;
-        if is_full && (is_large || self.kept == 0) {
+        if is_full && (is_trim_due || self.kept == 0) {
             self.trim();
         }
     }
@@ -244,7 +251,9 @@ impl<'a> Selection<'a> {
         let read = self.read;
         self.items
             .sort_by(|one, other| order_in(read, one, other).then_with(|| one.key.cmp(&other.key)));
-        (self.kept, self.bytes, self.new_key_bytes) = (0, 0, 0);
+        self.kept = 0;
+        self.bytes = 0;
+        self.new_key_bytes = 0;
         while self.kept < self.items.len().min(self.limit) && self.bytes < self.budget {
             self.bytes += self.bytes_of(&self.items[self.kept]);
             self.kept += 1;

@@ -212,13 +212,13 @@ pub enum Response {
 
 /// Returns the approximate size of the keys and values in `results`.
 pub fn bytes_of_results(results: &[OpResult]) -> usize {
-    let of = |result: &OpResult| match result {
+    let bytes_of = |result: &OpResult| match result {
         OpResult::Put { previous } => previous.iter().map(Item::bytes).sum(),
         OpResult::Delete { previous, .. } => previous.iter().map(Item::bytes).sum(),
         OpResult::Get(found) => found.items.iter().map(Item::bytes).sum(),
         OpResult::Txn { results, .. } => bytes_of_results(results),
     };
-    results.iter().map(|result| PART_BYTES + of(result)).sum()
+    results.iter().map(|result| PART_BYTES + bytes_of(result)).sum()
 }
 
 impl Response {
@@ -309,7 +309,8 @@ impl Request {
     /// Returns the command that the request belongs to, and how the request is executed.
     #[inline]
     pub fn properties(&self) -> Properties<'_> {
-        // The response to a `written` request is only a revision. A `computed` one needs more.
+        // `written` is for writes whose response is only a revision, and `computed` for writes
+        // whose response needs more data.
         let written = Effect::Write { respond: Some(|revision| Response::Written { revision }) };
         let computed = Effect::Write { respond: None };
         let fresh = Consistency::Linearizable;
@@ -470,8 +471,9 @@ impl Request {
         });
         checked?;
         limit("note", self.note().len(), NOTE_BYTES_MAX)?;
-        let most = if self.properties().kind == Kind::Txn { TXN_BYTES_MAX } else { PUT_BYTES_MAX };
-        limit("request", bytes, most)
+        let bytes_max =
+            if self.properties().kind == Kind::Txn { TXN_BYTES_MAX } else { PUT_BYTES_MAX };
+        limit("request", bytes, bytes_max)
     }
 }
 

@@ -105,6 +105,7 @@ impl Meta {
     #[inline]
     pub(super) fn encode(&self) -> [u8; META_BYTES] {
         let Meta { applied, time, revision, digest, keys, sessions, requests, .. } = *self;
+        // The first byte keeps the format version. All other bytes are overwritten.
         let mut whole = [ROWS_VERSION; META_BYTES];
         let [_, numbers @ .., high, low] = &mut whole;
         put_numbers([applied.0, time.0, revision, digest, keys, sessions, requests], numbers);
@@ -145,10 +146,12 @@ pub fn has_layout(space: Space, key: &[u8], value: &[u8]) -> bool {
         Space::Meta if *key == HISTORY_LIMIT_KEY => value.len() == 2 * 8,
         Space::Meta => leases::has_layout(key, value).unwrap_or(value.len() >= 8),
         Space::Keys => {
+            // The flag is in the version, which follows the two revisions.
             let has_lease = || decode_number(&value[16..]) & HAS_LEASE != 0;
             value.len() >= KEY_VALUE_BYTES && (value.len() >= KEY_VALUE_BYTES + 8 || !has_lease())
         }
         Space::Sessions => {
+            // The name follows the expiry time, `acknowledged_below` and the nonce.
             let principal = value.get(2 * 8 + 16..);
             key.len() == 8 && principal.is_some_and(|name| std::str::from_utf8(name).is_ok())
         }
@@ -423,6 +426,7 @@ impl SessionCounts {
     }
 
     pub(super) fn remove(&mut self, principal: &[u8]) {
+        // The entry stays removed if this was the principal's last session.
         if let Some((principal, count @ 2..)) = self.0.remove_entry(principal) {
             self.0.insert(principal, count - 1);
         }

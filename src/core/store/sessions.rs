@@ -15,12 +15,13 @@
 //! timestamps in the log, so all nodes expire them at the same slot. If there are too many
 //! sessions, the one that has been idle longest is closed.
 //!
-//! **Late writes.** A copy of a write can be delayed until the ID of an applied copy has been
-//! dropped, and would then look new. From [`LATE_WRITES_VERSION`] on, a write with a request ID
-//! therefore carries `sent_after`, a replicated time before which none of its copies was sent. The
-//! store records when the newest of the dropped IDs was used. If that is not before `sent_after`,
-//! and the write's ID is not stored, the store cannot tell whether the write is new, and refuses
-//! it. The check runs when the write is applied, so it does not matter where the copy waited.
+//! **Late writes.** A client may send a write several times. One attempt can be delayed until
+//! another has been applied and its request ID has been dropped. The delayed attempt would then
+//! look new. From [`LATE_WRITES_VERSION`] on, a write with a request ID therefore carries
+//! `sent_after`, a replicated time before which no attempt was sent. The store records when the
+//! newest of the dropped IDs was used. If that time is at or after `sent_after`, and the write's ID
+//! is not stored, the store cannot tell whether the write is new, and refuses it. The check runs
+//! when the write is applied, so it does not matter where the attempt was delayed.
 //!
 //! **Client sessions.** Sessions normally belong to nodes. A client that writes often can have its
 //! own session. It then encodes the session and a sequence number in each request ID; see
@@ -287,8 +288,8 @@ impl<E: Engine> Writer<'_, E> {
         let key = pair(id.0, sequence);
         if let Some(row) = self.get(Space::Outcomes, &key) {
             let is_same = digest.is_none_or(|digest| row.ends_with(&digest.to_be_bytes()));
-            let first = decode_outcome(&row).read(operation.request());
-            return if is_same { first } else { Outcome::RequestIdReused };
+            let original = decode_outcome(&row).read(operation.request());
+            return if is_same { original } else { Outcome::RequestIdReused };
         }
         if ahead >= SESSION_WINDOW as u64 {
             return Outcome::WindowFull;
@@ -298,7 +299,7 @@ impl<E: Engine> Writer<'_, E> {
         if outcome != Outcome::SessionClosed && !planted!(OutcomeNotKept) {
             let outcome = OutcomeCode::of(outcome, self.meta.cluster_version);
             match digest.map(|operation| StoredRequest { operation, outcome }) {
-                Some(named) => self.put(Space::Outcomes, &key, &named.encode()),
+                Some(stored) => self.put(Space::Outcomes, &key, &stored.encode()),
                 None => self.put(Space::Outcomes, &key, &encode_outcome(outcome)),
             }
         }
@@ -328,10 +329,10 @@ impl<E: Engine> Writer<'_, E> {
         let Some(id) = self.peek(Space::Nonces, &nonce_key(nonce, client), decode_number) else {
             // There is no session, but this may be a retry of a write from before cluster version
             // 4. Its ID would have been stored as an ordinary request ID.
-            let first = self.peek(Space::Requests, request_id.as_bytes(), StoredRequest::decode);
-            return match first {
-                Some(first) if first.operation == digest => {
-                    first.outcome.read(command.operation.request())
+            let original = self.peek(Space::Requests, request_id.as_bytes(), StoredRequest::decode);
+            return match original {
+                Some(original) if original.operation == digest => {
+                    original.outcome.read(command.operation.request())
                 }
                 Some(_) => Outcome::RequestIdReused,
                 None => Refusal::NoSession.into(),
@@ -357,10 +358,10 @@ impl<E: Engine> Writer<'_, E> {
         let key = request_key(request_id);
         let digest = operation_digest(operation);
         if let Some(row) = self.get(Space::Requests, key) {
-            let first = StoredRequest::decode(&row);
-            let same = first.operation == digest;
+            let original = StoredRequest::decode(&row);
+            let same = original.operation == digest;
             return if same {
-                first.outcome.read(operation.request())
+                original.outcome.read(operation.request())
             } else {
                 Outcome::RequestIdReused
             };
@@ -385,13 +386,14 @@ impl<E: Engine> Writer<'_, E> {
             self.put(Space::RequestAges, &number_key(slot.0), key);
         }
         let code = OutcomeCode::of(outcome, self.meta.cluster_version);
-        let named = StoredRequest { operation: digest, outcome: code };
-        self.put(Space::Requests, key, &named.encode());
+        let stored = StoredRequest { operation: digest, outcome: code };
+        self.put(Space::Requests, key, &stored.encode());
         self.meta.requests += 1;
         outcome
     }
 
-    /// Returns whether an earlier copy of the slot's write may have had its request ID dropped.
+    /// Returns whether the store may have applied an earlier attempt of the slot's write, and since
+    /// dropped its request ID.
     fn may_have_dropped_id(&self) -> bool {
         let Some(sent_after) = self.sent_after else { return false };
         let dropped = self.peek(Space::Meta, &IDS_DROPPED_KEY, decode_number);
@@ -431,10 +433,10 @@ impl<E: Engine> Writer<'_, E> {
         }
     }
 
-    fn drop_oldest_ids(&mut self, most: usize) {
+    fn drop_oldest_ids(&mut self, count_max: usize) {
         let due: Vec<(Bytes, Bytes)> = self
             .range(Space::RequestAges, Bound::Unbounded)
-            .take(most)
+            .take(count_max)
             .take_while(|(age, _)| is_old_id(self, age, self.meta.time))
             .collect();
         if let Some((newest, _)) = due.last()

@@ -41,7 +41,7 @@ pub(super) struct Writer<'a, E> {
     pub read_work: u64,
     /// The client that sent the slot's command.
     pub requester: Option<&'a Requester>,
-    /// No copy of the slot's write was sent before this time.
+    /// The client first sent the slot's write at or after this time.
     pub sent_after: Option<ClusterTime>,
     /// The leases from which the command has detached keys.
     pub detached_leases: BTreeSet<LeaseId>,
@@ -71,7 +71,8 @@ pub(super) struct HistoryEdits {
     pub expiry_revisions: Vec<(usize, u64)>,
     /// The changes before this revision are dropped.
     pub keep_from: u64,
-    /// Whether the dropped changes are not a true record of what happened to the keys.
+    /// Whether the history was cleared because of a change that events cannot describe, such as an
+    /// import.
     pub has_gap: bool,
 }
 

@@ -28,11 +28,15 @@ pub struct Lookback {
 impl Lookback {
     /// Creates a request for all retained changes to `keys`, without values.
     pub fn new(keys: KeyRange) -> Lookback {
-        let from = None;
-        let last = None;
-        let since_millis = None;
-        let user = None;
-        Lookback { keys, from, last, since_millis, user, values: false, previous_values: false }
+        Lookback {
+            keys,
+            from: None,
+            last: None,
+            since_millis: None,
+            user: None,
+            values: false,
+            previous_values: false,
+        }
     }
 
     /// Returns the request for the page after `page`, or `None` if that was the last page.

@@ -156,7 +156,11 @@ impl History {
         let mut step = 1;
         while low < high {
             let at = high.saturating_sub(step).max(low.midpoint(high));
-            (low, high) = if holds(at) { (at + 1, high) } else { (low, at) };
+            if holds(at) {
+                low = at + 1;
+            } else {
+                high = at;
+            }
             step = step.saturating_mul(2);
         }
         low
@@ -184,20 +188,24 @@ impl History {
         if self.length.is_multiple_of(CHUNK_CHANGES) {
             Arc::make_mut(&mut self.chunks).push_back(Arc::new(Vec::with_capacity(CHUNK_CHANGES)));
         }
-        let last = Arc::make_mut(&mut self.chunks).back_mut().expect("there is at least one chunk");
-        let last = Arc::make_mut(last);
+        let chunk =
+            Arc::make_mut(&mut self.chunks).back_mut().expect("there is at least one chunk");
+        let chunk = Arc::make_mut(chunk);
         // To save memory, share the names with the previous change if they are the same.
-        if let Some((_, before)) = last.last().filter(|(_, before)| before.user == change.user) {
-            change.user = Arc::clone(&before.user);
-            if before.login == change.login {
-                change.login.clone_from(&before.login);
+        if let Some((_, previous)) = chunk.last()
+            && previous.user == change.user
+        {
+            change.user = Arc::clone(&previous.user);
+            if previous.login == change.login {
+                change.login.clone_from(&previous.login);
             }
         }
         let appended = self.bytes_appended;
         self.bytes_appended += change.bytes();
         self.bytes_since_free += change.bytes() + CHANGE_OVERHEAD;
         self.length += 1;
-        last.push((appended, change));
+        chunk.push((appended, change));
+
         if self.bytes_since_free >= FREED_AFTER_BYTES {
             let goal =
                 self.garbage().saturating_sub(2 * std::mem::take(&mut self.bytes_since_free));
@@ -222,13 +230,14 @@ impl History {
         if self.memory_from(0) <= bytes_max {
             return None;
         }
-        let newest = self.index_of(self.get(self.len() - 1)?.revision);
-        let fits = self.memory_from(newest) <= bytes_max;
+        let newest_start = self.index_of(self.get(self.len() - 1)?.revision);
+        let newest_fits = self.memory_from(newest_start) <= bytes_max;
         let goal = bytes_max - bytes_max / FREED_DIVISOR;
-        let over = self.partition(|index, _| self.memory_from(index) > goal);
+        let excess_changes = self.partition(|index, _| self.memory_from(index) > goal);
+        let last_excess = self.get(excess_changes.checked_sub(1)?)?.revision;
         // Keep the newest revision, unless it exceeds the limit on its own.
-        let last_dropped = self.get(over.checked_sub(1)?)?.revision;
-        Some(last_dropped + u64::from(over <= newest || !fits))
+        let spares_newest = excess_changes > newest_start && newest_fits;
+        Some(if spares_newest { last_excess } else { last_excess + 1 })
     }
 
     /// Returns a copy without the changes before revision `first`, so that holding the copy does
@@ -245,8 +254,9 @@ impl History {
         rest
     }
 
-    /// Copies the compacted changes from revision `first` on. The copy starts later if some of them
-    /// are already freed, or if they would use more than `bytes_max`. Returns it with its size.
+    /// Copies the compacted changes from revision `first` on. The copy starts at a later revision
+    /// if some of those changes are already freed, or if they would use more than `bytes_max`.
+    /// Returns the copy and its size.
     pub fn copy_compacted(&self, first: u64, bytes_max: u64) -> (History, u64) {
         let change = |at: usize| &self.chunks[at / CHUNK_CHANGES][at % CHUNK_CHANGES].1;
         let mut first = first.max(self.intact);
@@ -257,7 +267,8 @@ impl History {
             let value = older.after.as_ref().map_or(0, |row| row.len() as u64);
             bytes += older.bytes() + value + CHANGE_OVERHEAD;
             if bytes > bytes_max {
-                (first, bytes) = (older.revision + 1, bytes_max);
+                first = older.revision + 1;
+                bytes = bytes_max;
             }
             start -= 1;
         }
@@ -364,15 +375,18 @@ impl HistoryLoader {
         // In the first row, these are the bounds. In later rows, they are a revision and a time.
         let [first, second] = [number(&mut row)?, number(&mut row)?].map(u64::from_be_bytes);
         if self.bounds.is_none() {
-            (self.bounds, self.last_revision) = (Some((first, second)), second);
+            self.bounds = Some((first, second));
+            self.last_revision = second;
             return (row.is_empty() && second.checked_sub(first)? <= 1).then_some(());
         }
+
         let revision = first;
         let time = ClusterTime(second);
         let [flags] = number(&mut row)?;
         let has_login = flags & HAS_LOGIN > 0;
         let is_put = flags & !HAS_LOGIN;
-        let [user, key] = [number(&mut row)?, number(&mut row)?].map(u16::from_be_bytes);
+        let user_length = u16::from_be_bytes(number(&mut row)?);
+        let key_length = u16::from_be_bytes(number(&mut row)?);
         let login = match has_login {
             true => {
                 let [length] = number(&mut row)?;
@@ -380,11 +394,13 @@ impl HistoryLoader {
             }
             false => None,
         };
-        let user = std::str::from_utf8(row.split_off(..usize::from(user))?).ok()?;
-        let key = row.split_off(..usize::from(key))?;
+        let user = std::str::from_utf8(row.split_off(..usize::from(user_length))?).ok()?;
+        let key = row.split_off(..usize::from(key_length))?;
+
+        // The remaining bytes are the replaced row. Only a put that created its key has none.
         let has_row = has_layout(Space::Keys, key, row);
-        // Only a put can lack a replaced row. `row.len() < is_put` means an empty row in a put.
-        if revision < self.last_revision || is_put > 1 || !(has_row || row.len() < is_put.into()) {
+        let creates_key = is_put == 1 && row.is_empty();
+        if revision < self.last_revision || is_put > 1 || !(has_row || creates_key) {
             return None;
         }
         self.last_revision = revision;

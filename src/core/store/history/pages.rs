@@ -72,6 +72,7 @@ impl History {
         let is_old =
             |change: &KeyChange| query.since_millis.is_some_and(|it| age(change, now) > it);
         let start = self.index_at(from).max(self.partition(|_, change| is_old(change)));
+
         let mut changes = Vec::new();
         let mut bytes = 0;
         let mut work = 0;
@@ -88,7 +89,8 @@ impl History {
                 && query.user.as_deref().is_none_or(|user| {
                     Tenant::of(&change.user, change.login.as_ref()).matches_search(user)
                 });
-            if !allows((key_cost + CHANGE_WORK * usize::from(is_wanted)) as u64) {
+            let cost = if is_wanted { key_cost + CHANGE_WORK } else { key_cost };
+            if !allows(cost as u64) {
                 break;
             }
             work += key_cost;
@@ -97,6 +99,7 @@ impl History {
                 bytes += changes.last().map_or(0, Change::bytes);
             }
         }
+
         let first_age_millis = self.get(0).map_or(0, |oldest| age(oldest, now));
         let step = (context.bytes_max / FREE_SPACE_STEPS).max(1);
         let [room, store_room] = [context.bytes_max, context.free_bytes]
@@ -111,7 +114,7 @@ impl History {
         let goal = bytes_max - bytes_max / FREED_DIVISOR;
         // The change is safe until a compaction begins, and also for as long as it lies within the
         // `goal` bytes that a compaction keeps.
-        let until_one_begins = bytes_max.saturating_sub(self.memory_from(0));
-        until_one_begins.max(goal.saturating_sub(self.memory_from(index)))
+        let until_compaction = bytes_max.saturating_sub(self.memory_from(0));
+        until_compaction.max(goal.saturating_sub(self.memory_from(index)))
     }
 }

@@ -74,7 +74,8 @@ impl Undo {
     /// Creates an empty plan for the keys under `prefix`.
     pub fn new(goal: Goal, prefix: Bytes) -> Undo {
         let mut read = Lookback::new(KeyRange::Prefix(prefix));
-        (read.values, read.previous_values) = (true, true);
+        read.values = true;
+        read.previous_values = true;
         (read.from, read.last) = match goal {
             Goal::Revision(revision) => (Some(Position::at(revision)), Some(revision)),
             Goal::To(revision) => (Some(Position::at(revision.saturating_add(1))), None),
@@ -121,7 +122,8 @@ impl Undo {
             true => KeyRange::Key(first.clone()),
             false => KeyRange::Prefix(first.slice(..shared)),
         });
-        (read.from, read.values) = (Some(Position::at(revision + 1)), true);
+        read.from = Some(Position::at(revision + 1));
+        read.values = true;
         Some(read)
     }
 
@@ -133,12 +135,15 @@ impl Undo {
         if !is_later && !self.steps.contains_key(&key) {
             // Copy the key and value, so that they do not keep the whole page in memory.
             let key = Bytes::copy_from_slice(&key);
-            let own = |it: Item| Item { key: key.clone(), value: it.value.to_vec().into(), ..it };
-            let step = Step { wanted: previous.map(own), present: None, verdict: Verdict::Done };
+            let copy_item =
+                |it: Item| Item { key: key.clone(), value: it.value.to_vec().into(), ..it };
+            let step =
+                Step { wanted: previous.map(copy_item), present: None, verdict: Verdict::Done };
             let value = step.wanted.as_ref().map_or(0, |wanted| wanted.value.len());
             self.bytes += key.len() + value + KEY_OVERHEAD_BYTES;
             self.steps.insert(key, step);
         }
+
         let Some(step) = self.steps.get_mut(&key) else { return };
         let value = |item: &Option<Item>| item.as_ref().map(|item| item.value.clone());
         step.present = item.as_ref().map(|item| (item.revision, item.value.len()));
@@ -172,17 +177,17 @@ impl Undo {
     /// Returns whether the undo's own writes could fill the history, so that compaction discards
     /// the changes that are being undone.
     pub fn may_compact_its_source(&self) -> bool {
-        let memory = |(key, step): (&Bytes, &Step)| {
+        let history_growth = |(key, step): (&Bytes, &Step)| {
             let row = step.present.map_or(0, |(_, bytes)| bytes + ROW_BYTES);
             (key.len() + row) as u64 + CHANGE_OVERHEAD
         };
-        let data = |(key, step): (&Bytes, &Step)| {
+        let data_growth = |(key, step): (&Bytes, &Step)| {
             let added = |it: &Item| (key.len() + it.value.len()) as u64 + CHANGE_OVERHEAD;
             step.wanted.as_ref().map_or(0, added)
         };
-        let history: u64 = self.writes().map(memory).sum();
+        let history: u64 = self.writes().map(history_growth).sum();
         let (room, store_room) = self.headroom.unwrap_or_default();
-        history > room || history + self.writes().map(data).sum::<u64>() > store_room
+        history > room || history + self.writes().map(data_growth).sum::<u64>() > store_room
     }
 
     /// Splits the keys to write into parts that each fit in one transaction.
@@ -193,18 +198,16 @@ impl Undo {
             // The transaction contains the key three times: in the comparison, in the write, and in
             // the read that runs if the comparison fails. Count it four times to leave a margin.
             let value = step.wanted.as_ref().map_or(0, |it| it.value.len());
-            let more = 4 * (PART_BYTES + key.len()) + value;
-            let fits = |it: &Part| it.0.len() < TXN_OPERATIONS_MAX && bytes + more <= TXN_BYTES_MAX;
+            let step_bytes = 4 * (PART_BYTES + key.len()) + value;
+            let fits =
+                |it: &Part| it.0.len() < TXN_OPERATIONS_MAX && bytes + step_bytes <= TXN_BYTES_MAX;
             if !parts.last().is_some_and(fits) {
                 parts.push(Part(Vec::new()));
                 bytes = 0;
             }
-            bytes += more;
-            parts
-                .last_mut()
-                .expect("there is at least one part")
-                .0
-                .push((key.clone(), step.clone()));
+            bytes += step_bytes;
+            let Part(steps) = parts.last_mut().expect("there is at least one part");
+            steps.push((key.clone(), step.clone()));
         }
         parts
     }

@@ -91,7 +91,7 @@ impl<E: Engine> Writer<'_, E> {
                 }
                 for (id, seconds) in leases {
                     // This fails only if the list has the same ID twice, which is harmless.
-                    let _named_twice = self.grant(Some(*id), *seconds);
+                    let _ = self.grant(Some(*id), *seconds);
                 }
                 self.meta.revision = self.meta.revision.max(revision + 1);
             }

@@ -1,4 +1,5 @@
-//! Types for finding and counting leases by the tenant that holds them.
+//! Types for finding and counting leases by the [tenant](crate::store::tenant::Tenant) that holds
+//! them.
 
 /// The criteria for selecting leases.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

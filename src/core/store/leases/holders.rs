@@ -127,7 +127,7 @@ impl<'a> HolderRow<'a> {
     fn decode(mut row: &'a [u8]) -> Option<HolderRow<'a>> {
         let flags = row.split_off(..1)?[0];
         let granted = ClusterTime(u64::from_be_bytes(row.split_off(..8)?.try_into().ok()?));
-        let ends_when_empty = flags & !HAS_LOGIN == 1;
+        let ends_when_empty = (flags & !HAS_LOGIN) == 1;
         let user = take(&mut row)?;
         let login =
             if flags & HAS_LOGIN > 0 { Some(str::from_utf8(take(&mut row)?).ok()?) } else { None };
@@ -176,6 +176,7 @@ pub(super) fn encode(
 ) -> Vec<u8> {
     let mut row = vec![u8::from(ends_when_empty) + HAS_LOGIN * u8::from(login.is_some())];
     row.put_u64(now.0);
+    // The default span starts at the empty key and has no end.
     let everything = [Default::default()];
     let spans = holder.scope.as_ref().map_or(&everything[..], Scope::spans).iter();
     let bounds = spans.flat_map(|(start, end)| [&**start, end.as_deref().unwrap_or_default()]);
@@ -238,7 +239,7 @@ pub(in crate::store) fn visible_holder(
     now: ClusterTime,
     visibility: &Visibility,
 ) -> Option<LeaseHolder> {
-    let is_named = match visibility {
+    let may_see_names = match visibility {
         Visibility::Nothing => return None,
         Visibility::Reader(scope) => {
             let keys = key_count(rows, id);
@@ -251,9 +252,9 @@ pub(in crate::store) fn visible_holder(
         with_holder(rows, id, |it| (it.granted, text(it.user), it.login.map(str::to_owned)))?;
     Some(LeaseHolder {
         age_seconds: now.0.saturating_sub(granted.0) / SECOND,
-        user: is_named.then_some(user),
-        login: if is_named { login } else { None },
-        note: if is_named { note(rows, id).map(|note| text(&note)) } else { None },
+        user: may_see_names.then_some(user),
+        login: if may_see_names { login } else { None },
+        note: if may_see_names { note(rows, id).map(|note| text(&note)) } else { None },
     })
 }
 
@@ -265,16 +266,16 @@ pub(crate) enum LeaseAction {
     Revoke,
 }
 
-/// Returns whether the client has permission for the action `to`. The lease must exist.
+/// Returns whether the client has permission for `action`. The lease must exist.
 pub(crate) fn may_use(
     rows: &impl ReadEngine,
     id: LeaseId,
     client: &Requester,
-    to: LeaseAction,
+    action: LeaseAction,
 ) -> bool {
     let Some(scope) = &client.scope else { return true };
     if planted!(LargeLeaseNotRenewed)
-        && to == LeaseAction::Renew
+        && action == LeaseAction::Renew
         && key_count(rows, id) > LARGE_WORK
     {
         return false;
@@ -285,7 +286,7 @@ pub(crate) fn may_use(
     let is_holder = with_holder(rows, id, |holder| {
         holder.user == client.user.as_bytes() && (client.login.is_none() || holder.is_within(scope))
     }) == Some(true);
-    if is_holder && to == LeaseAction::Renew {
+    if is_holder && action == LeaseAction::Renew {
         return true;
     }
     let keys = key_count(rows, id);
@@ -329,12 +330,13 @@ pub(in crate::store) fn check_leases(
     if client.scope.is_none() {
         return Ok(());
     }
-    let to = if matches!(request, Request::RevokeLease(_)) {
+    let action = if matches!(request, Request::RevokeLease(_)) {
         LeaseAction::Revoke
     } else {
         LeaseAction::Renew
     };
-    let is_foreign = |id: &LeaseId| lease(rows, *id).is_some() && !may_use(rows, *id, client, to);
+    let is_foreign =
+        |id: &LeaseId| lease(rows, *id).is_some() && !may_use(rows, *id, client, action);
     used_by(request)
         .into_iter()
         .find(is_foreign)

@@ -157,6 +157,7 @@ impl LeaseTotals {
 
 /// Returns whether a lease row is well formed, or `None` if `key` does not belong to a lease row.
 pub(super) fn has_layout(key: &[u8], value: &[u8]) -> Option<bool> {
+    // The lengths follow from the table in the module comment. A lease ID takes 8 bytes.
     match key.first() {
         Some(&DUE) => Some(key.len() == 17 && value.is_empty()),
         Some(&LEASE) => Some(key.len() == 9 && value.len() == 16),
@@ -284,7 +285,8 @@ pub(super) fn of_key(engine: &impl ReadEngine, key: &[u8]) -> Option<LeaseId> {
     engine.peek(Space::Keys, key, |row| split_key_value(row).0.lease).flatten()
 }
 
-/// Returns whether `key` has a lease that ends once the key gets another one.
+/// Returns whether `key` is the only key of a lease that a put with a TTL created. Such a lease is
+/// removed when the key is detached from it.
 pub(super) fn ends_with_key(engine: &impl ReadEngine, key: &[u8]) -> bool {
     of_key(engine, key)
         .is_some_and(|id| holders::ends_when_empty(engine, id) && key_count(engine, id) == 1)
@@ -365,6 +367,7 @@ impl<E: Engine> Writer<'_, E> {
                 writer.delete(Space::Keys, key);
             }
         });
+
         let holder_key = row_key(HOLDER, id, &[]);
         let note = holders::note(self, id);
         let charge = |row: &[u8]| holders::charge(row, note.as_deref().unwrap_or_default());
@@ -375,6 +378,7 @@ impl<E: Engine> Writer<'_, E> {
                 self.delete(Space::Meta, &row_key(NOTE, id, &[]));
             }
         }
+
         self.delete(Space::Meta, &row_key(LEASE, id, &[]));
         self.delete(Space::Meta, &due_key(due, id));
         self.leases.count = self.leases.count.saturating_sub(1);
@@ -413,17 +417,21 @@ impl<E: Engine> Writer<'_, E> {
 
     /// Records the holder of lease `id`, which was created implicitly by putting `key` with a TTL.
     ///
-    /// `had` is the key's previous lease. If the key represents a lock that this client holds, the
-    /// new lease inherits the previous lease's grant time and holder description.
-    pub(super) fn record_holder_of_key(&mut self, id: LeaseId, key: &[u8], had: Option<LeaseId>) {
-        let of_lock = had.filter(|had| lock_of(key).is_some_and(|(_, named)| named == *had));
-        let kept = of_lock.and_then(|had| {
-            Some((
-                holders::granted_to(self, had, &self.requester().user)?,
-                holders::note(self, had),
-            ))
+    /// `previous` is the key's previous lease. If the key represents a lock that this client holds,
+    /// the new lease inherits the previous lease's grant time and holder description.
+    pub(super) fn record_holder_of_key(
+        &mut self,
+        id: LeaseId,
+        key: &[u8],
+        previous: Option<LeaseId>,
+    ) {
+        let lock_lease =
+            previous.filter(|lease| lock_of(key).is_some_and(|(_, in_name)| in_name == *lease));
+        let inherited = lock_lease.and_then(|lease| {
+            let granted = holders::granted_to(self, lease, &self.requester().user)?;
+            Some((granted, holders::note(self, lease)))
         });
-        let (granted, note) = kept.unwrap_or((self.meta.time, None));
+        let (granted, note) = inherited.unwrap_or((self.meta.time, None));
         self.write_holder(id, granted, &note.unwrap_or_default(), true);
     }
 
@@ -460,11 +468,10 @@ impl<E: Engine> Writer<'_, E> {
     }
 
     pub(super) fn revoke(&mut self, id: LeaseId) -> Result<u64, Refusal> {
-        let (_, due) = self
-            .exists_after_expiry(id)
-            .then(|| self.lease(id))
-            .flatten()
-            .ok_or(Refusal::NoLease)?;
+        if !self.exists_after_expiry(id) {
+            return Err(Refusal::NoLease);
+        }
+        let (_, due) = self.lease(id).ok_or(Refusal::NoLease)?;
         self.remove_lease(id, due);
         Ok(self.meta.revision)
     }

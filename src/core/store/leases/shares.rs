@@ -1,4 +1,4 @@
-//! Tracks how much memory the leases of each tenant use, for admission control.
+//! Tracks how much memory the leases of each [`Tenant`] use, for admission control.
 //!
 //! The store records the holder of each lease. The totals are derived from those records, and are
 //! recomputed when a store is loaded. The totals themselves are not replicated, so they must never

@@ -1,5 +1,5 @@
-//! Finds and counts leases by tenant. Each lease that is examined costs two units of work on the
-//! `Meter`, which can cancel the search.
+//! Finds and counts leases by [tenant](crate::store::tenant::Tenant). Each lease that is examined
+//! costs two units of work on the `Meter`, which can cancel the search.
 
 use super::filter::{LeaseCount, LeaseFilter, bytes_of};
 use super::holders::tenant_of;

@@ -57,14 +57,14 @@ impl OutcomeCode {
     pub fn of(outcome: Outcome, cluster_version: u16) -> OutcomeCode {
         // `BUDGET_VERSION` is cluster version 5, which also introduced the newer kinds.
         let has_own_kinds = cluster_version >= BUDGET_VERSION;
-        let own = |kind| if has_own_kinds { kind } else { WRITTEN };
+        let own_or_written = |kind| if has_own_kinds { kind } else { WRITTEN };
         let (kind, number) = match outcome {
             Outcome::SessionOpened(id) => (SESSION_OPENED, id.0),
             Outcome::SessionClosed => (SESSION_CLOSED, 0),
             Outcome::Written { revision } => (WRITTEN, revision),
             Outcome::Deleted { revision } => (DELETED, revision),
-            Outcome::Txn(txn) => (own(TXN), txn.number()),
-            Outcome::Granted(id) => (own(GRANTED), id.0.cast_unsigned()),
+            Outcome::Txn(txn) => (own_or_written(TXN), txn.number()),
+            Outcome::Granted(id) => (own_or_written(GRANTED), id.0.cast_unsigned()),
             Outcome::Refused(refusal) if has_own_kinds => {
                 let (kind, number) = refusal.numbers();
                 (REFUSED + kind, number)
@@ -87,7 +87,7 @@ impl OutcomeCode {
     /// Decodes the outcome. `request` is the client request that produced it, or `None` if the
     /// operation was not a client request.
     pub fn read(self, request: Option<&Request>) -> Outcome {
-        let shared = match (self.kind, request) {
+        let ambiguous = match (self.kind, request) {
             (WRITTEN, Some(Request::Txn { .. } | Request::DeleteRange(_))) => {
                 OutcomeCode { kind: TXN, ..self }.outcome()
             }
@@ -97,7 +97,7 @@ impl OutcomeCode {
             (BUNDLE_EPOCH, Some(_)) => Refusal::unpacked(self.number).map(Outcome::Refused),
             _ => None,
         };
-        shared.or_else(|| self.outcome()).expect("codes are validated on construction")
+        ambiguous.or_else(|| self.outcome()).expect("codes are validated on construction")
     }
 
     fn outcome(self) -> Option<Outcome> {
@@ -167,8 +167,8 @@ impl Refusal {
         u64::from(kind) << REFUSAL_SHIFT | number.min((1 << REFUSAL_SHIFT) - 1)
     }
 
-    pub(crate) fn unpacked(both: u64) -> Option<Refusal> {
-        Refusal::from_numbers((both >> REFUSAL_SHIFT) as u8, both & ((1 << REFUSAL_SHIFT) - 1))
+    pub(crate) fn unpacked(packed: u64) -> Option<Refusal> {
+        Refusal::from_numbers((packed >> REFUSAL_SHIFT) as u8, packed & ((1 << REFUSAL_SHIFT) - 1))
     }
 }
 

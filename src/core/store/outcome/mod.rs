@@ -83,8 +83,8 @@ pub enum Refusal {
     /// The client may not use this lease. Either the lease has keys that the client may not write,
     /// or it has no keys and belongs to another user.
     ForeignLease(LeaseId),
-    /// The write was delayed for so long that the store may have applied another copy of it, and
-    /// dropped the request ID since. Requires cluster version 8.
+    /// The write was delayed for so long that the store may already have applied a duplicate of it,
+    /// and since forgotten the request ID. Requires cluster version 8.
     TooLate,
 }
 

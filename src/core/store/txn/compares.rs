@@ -56,6 +56,7 @@ impl Txn {
     /// `all_compares`. The results of both branches are consumed, so that later ones stay aligned.
     fn path(&self, results: &mut impl Iterator<Item = bool>) -> Path {
         let own = results.take(self.compares.len()).skip(planted!(FirstCompareIgnored).into());
+        // `all` would stop at the first failure, and leave results unconsumed.
         let succeeded = own.filter(|holds| !holds).count() == 0;
         let [then, otherwise] = [&self.then, &self.otherwise]
             .map(|branch| nested(branch).map(|txn| txn.path(results)).collect());
@@ -142,6 +143,7 @@ fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bo
     if !meter.allows(compares.len() as u64) {
         return pass.results;
     }
+
     // Look up single keys directly, and leave only the ranges for the scan.
     for (at, compare) in compares.iter().enumerate() {
         let KeyRange::Key(key) = &compare.keys else {
@@ -152,6 +154,7 @@ fn results(compares: &[&Compare], keys: &impl Keys, meter: &Meter<'_>) -> Vec<bo
             pass.results[at] = holds;
         }
     }
+
     pass.ahead.sort_by_key(|at| Reverse(compares[*at].keys.start()));
     while let Some(first) = pass.ahead.last().map(|at| compares[*at].keys.start()) {
         // Stays true if the keys run out or `meter` cancels. False means that the scan stopped only
@@ -190,10 +193,12 @@ impl RangeScan<'_> {
     /// Evaluates the open comparisons for the next key. Returns false if the scan can skip ahead,
     /// because all remaining comparisons start after this key.
     fn visit(&mut self, key: &[u8], row: Option<&[u8]>) -> bool {
+        // Close the comparisons whose ranges end at or before this key.
         while let Some(Reverse((_, at))) = self.ends.peek().filter(|it| *it.0.0 <= *key) {
             self.close(*at);
             self.ends.pop();
         }
+
         let compares = self.compares;
         let has_begun = |at: &usize| **compares[*at].keys.start() <= *key;
         let Some(row) = row else {
@@ -210,6 +215,7 @@ impl RangeScan<'_> {
                 self.begin(at);
             }
         }
+
         while let Some(at) = self.open.values().find_map(|group| self.failing(group, row)) {
             self.results[at] = false;
             self.close(at);
@@ -240,9 +246,9 @@ impl RangeScan<'_> {
     /// fail first are checked: the lowest target for `<`, the highest target for `>`, both of these
     /// for `=`, and a target equal to the row's field for `!=`.
     fn failing(&self, group: &BTreeSet<(Operand<'_>, usize)>, row: &[u8]) -> Option<usize> {
-        let any = self.compares[group.first()?.1];
-        let field = any.target.field_of(row);
-        let suspects = match any.relation {
+        let representative = self.compares[group.first()?.1];
+        let field = representative.target.field_of(row);
+        let suspects = match representative.relation {
             Relation::NotEqual => [group.range((field, 0)..).next(), None],
             Relation::Equal => [group.first(), group.last()],
             Relation::Less => [group.first(), None],

@@ -266,8 +266,9 @@ impl<'a> Writes<'a> {
         while let Some(next) = self.deletes.range(start..).next().map(|(next, _)| *next)
             && is_before(next, end.as_deref())
         {
-            let other = self.deletes.remove(next).flatten();
-            end = end.zip(other).map(|(one, other)| one.max(other));
+            // The merged range is unbounded (`None`) if either range is.
+            let next_end = self.deletes.remove(next).flatten();
+            end = end.zip(next_end).map(|(end, next_end)| end.max(next_end));
         }
         self.deletes.insert(start, end);
     }
@@ -332,9 +333,9 @@ impl Txn {
                 writes.add(match operation {
                     Op::Put { key, .. } => Writes { puts: [key].into(), ..Writes::default() },
                     Op::Delete { keys, .. } => {
-                        let mut one = Writes::default();
-                        one.delete(keys.start(), keys.end());
-                        one
+                        let mut deletion = Writes::default();
+                        deletion.delete(keys.start(), keys.end());
+                        deletion
                     }
                     Op::Get(_) => Writes::default(),
                     Op::Txn(nested) => nested.writes(limit, depth)?,

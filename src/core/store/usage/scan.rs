@@ -26,6 +26,7 @@ impl<S: ReadEngine> View<S> {
         let readable = match visibility {
             Visibility::Nothing => Scope::new(Vec::new()),
             Visibility::Reader(Some(scope)) => scope.clone(),
+            // The default span covers all keys.
             Visibility::Reader(None) | Visibility::Admin => Scope::new(vec![Default::default()]),
         };
         let total = UsagePart { name: prefix.clone(), keys: 0, bytes: 0 };

@@ -104,7 +104,7 @@ impl<V: Value> Acceptor<V> {
         self.votes.get(slot)
     }
 
-    /// Returns the open votes from slot `first` on.
+    /// Returns the *open* votes (those for slots not known to be chosen) from slot `first` on.
     pub(super) fn votes_from(&self, first: Slot) -> impl Iterator<Item = &Vote<V>> {
         self.votes.rows_from(first).map(|(_, vote)| vote)
     }
@@ -130,7 +130,8 @@ impl<V: Value> Acceptor<V> {
         }
     }
 
-    /// Logs the votes of other acceptors as its own, in case it has cast and lost them.
+    /// Logs the votes of other acceptors as this acceptor's own, in case it cast the same votes and
+    /// then lost them in a rollback of its log.
     ///
     /// A vote below the promise is skipped. It could only have been cast before the promise, and
     /// would then still be in the log.
@@ -215,19 +216,20 @@ impl<V: Value> Acceptor<V> {
             return if fits { batch.entries.len() } else { 0 };
         }
         // The first slot that is more than one window ahead of `chosen`.
-        let lagging = Slot(chosen.0.saturating_add(window)).next();
+        let past_window = Slot(chosen.0.saturating_add(window)).next();
         let beyond_max = window * (VOTE_WINDOWS_MAX - 1);
         let mut bytes = self.vote_bytes;
         // `beyond` is the number of votes that are more than one window ahead of `chosen`. Counting
         // them needs a search. Skip that search if the total number of votes, `held`, is within
         // `beyond_max` anyway.
-        let is_near = held > beyond_max;
-        let mut beyond = if is_near { self.votes.rows_from(lagging).len() as u64 } else { 0 };
+        let may_reach_limit = held > beyond_max;
+        let mut beyond =
+            if may_reach_limit { self.votes.rows_from(past_window).len() as u64 } else { 0 };
         let mut slot = batch.first;
         for (accepted, entry) in batch.entries.iter().enumerate() {
             let is_new = slot > chosen && self.votes.get(slot).is_none();
             if is_new {
-                beyond += u64::from(slot >= lagging);
+                beyond += u64::from(slot >= past_window);
                 bytes += entry.weight();
                 let fits = beyond <= beyond_max && bytes <= VOTE_BYTES_MAX;
                 if !fits && slot != chosen.next() {

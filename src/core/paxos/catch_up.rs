@@ -155,8 +155,8 @@ impl<V: Value> Replica<V> {
         for ticks in [&mut self.catch_up.silent, &mut self.catch_up.quiet] {
             *ticks = ticks.saturating_add(u32::from(!is_in_transit));
         }
-        let known = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
-        let has_advanced = self.learner.chosen() > known;
+        let chosen_before = std::mem::replace(&mut self.catch_up.known, self.learner.chosen());
+        let has_advanced = self.learner.chosen() > chosen_before;
         let source = if planted!(NeverCatchesUp) { None } else { self.learner.behind() };
         let Some(source) = source else {
             // No peer has reported a chosen slot that this node lacks.
@@ -358,8 +358,8 @@ impl<V: Value> Replica<V> {
         if first < truncation_point {
             let entries = Vec::new();
             let more = false;
-            let gone = Statement::Fetched { first, entries, chosen, truncation_point, more };
-            self.outbox(effects).send(from, gone);
+            let truncated = Statement::Fetched { first, entries, chosen, truncation_point, more };
+            self.outbox(effects).send(from, truncated);
             return Ok(());
         }
         // Members without a role get one chunk at a time. Hundreds of them may fetch after a
@@ -371,13 +371,18 @@ impl<V: Value> Replica<V> {
             Some(leading) if takes_part && first < leading.start => leading.start.previous(),
             _ => chosen,
         };
-        for left in (0..chunks).rev() {
+        for chunks_after in (0..chunks).rev() {
             let Tail::Entries(entries) = self.learner.tail(first, last) else {
-                effects.read_log(LogRead { to: from, first, chosen: last, pieces: left + 1 });
+                effects.read_log(LogRead {
+                    to: from,
+                    first,
+                    chosen: last,
+                    pieces: chunks_after + 1,
+                });
                 break;
             };
             let next = Slot(first.0.saturating_add(entries.len() as u64));
-            let more = left > 0 && !entries.is_empty() && next <= last;
+            let more = chunks_after > 0 && !entries.is_empty() && next <= last;
             let fetched = Statement::Fetched { first, entries, chosen, truncation_point, more };
             self.outbox(effects).send(from, fetched);
             if !more {
@@ -404,7 +409,7 @@ impl<V: Value> Replica<V> {
             }
             self.catch_up.truncated = Some((from, truncation_point));
         }
-        let was_missing = self.learner.first_missing();
+        let missing_before = self.learner.first_missing();
         self.learner.on_fetched(first, &entries, self.configurations.window());
         if more && first > self.learner.first_missing() && self.relay() == Some(from) {
             // This chunk comes from the relay, the peer through which this node reaches the leader.
@@ -430,7 +435,7 @@ impl<V: Value> Replica<V> {
             // Reactivate the fetch if `requested` was reset to 0 before the response ended.
             self.catch_up.requested = requested.max(since);
             self.record_chunk(self.catch_up.silent);
-            if missing > was_missing && end == missing {
+            if missing > missing_before && end == missing {
                 self.catch_up.after_response = missing;
             }
         }
@@ -467,9 +472,9 @@ impl<V: Value> Replica<V> {
             return last;
         }
         self.catch_up.slow_sources.insert(last, chunk_ticks);
-        let known = &self.catch_up.slow_sources;
+        let measured = &self.catch_up.slow_sources;
         let is_faster =
-            |id: &NodeId| known.get(id).is_none_or(|it| *it <= chunk_ticks / SPEEDUP_MIN);
+            |id: &NodeId| measured.get(id).is_none_or(|it| *it <= chunk_ticks / SPEEDUP_MIN);
         let next = self.log_peers().find(is_faster).unwrap_or(last);
         // Mark the new peer as slow until it is measured. If it never responds, the mark keeps it
         // from being selected again.

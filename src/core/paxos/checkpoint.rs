@@ -61,10 +61,11 @@ pub(super) fn add_chosen(known: &mut Vec<(Slot, Configuration)>, first: Slot, ne
 
 /// Removes the obsolete configurations, which apply only to slots up to and including `chosen`.
 pub(super) fn drop_past(configurations: &mut Vec<(Slot, Configuration)>, chosen: Slot) {
-    let is_past = |(first, _): &(Slot, Configuration)| *first <= chosen.next();
-    let past = configurations.iter().take_while(|governing| is_past(governing)).count();
+    let has_taken_effect = |(first, _): &(Slot, Configuration)| *first <= chosen.next();
+    let in_effect =
+        configurations.iter().take_while(|governing| has_taken_effect(governing)).count();
     // Keep the last configuration that has taken effect, because it applies to the next slot.
-    configurations.drain(..past.saturating_sub(1));
+    configurations.drain(..in_effect.saturating_sub(1));
 }
 
 /// What `Summary` remembers about a slot above `Checkpoint::chosen`. Such a slot is tracked only if
@@ -167,9 +168,9 @@ impl Summary {
         if up_to <= checkpoint.chosen {
             return;
         }
-        let left = self.open.split_off(&up_to.next());
+        let still_open = self.open.split_off(&up_to.next());
         let window = u64::from(checkpoint.genesis.window);
-        for (slot, open) in std::mem::replace(&mut self.open, left) {
+        for (slot, open) in std::mem::replace(&mut self.open, still_open) {
             if let Some(configuration) = open.configuration {
                 // A configuration takes effect `window` slots after its own slot.
                 let first = Slot(slot.0.saturating_add(window));

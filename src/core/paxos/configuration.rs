@@ -259,8 +259,8 @@ impl Configuration {
 
     /// Returns the node that has the given proposer ID.
     pub fn proposer(&self, proposer: ProposerId) -> Option<NodeId> {
-        let is_it = |(_, roles): &&(NodeId, Roles)| roles.proposer == Some(proposer);
-        self.participants.iter().find(is_it).map(|(id, _)| *id)
+        let has_id = |(_, roles): &&(NodeId, Roles)| roles.proposer == Some(proposer);
+        self.participants.iter().find(has_id).map(|(id, _)| *id)
     }
 
     /// Returns whether node `id` is an acceptor with the given voter generation.

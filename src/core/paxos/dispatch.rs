@@ -29,23 +29,24 @@ impl<V: Value> Replica<V> {
         // Allow fetch messages even from an unknown node. Otherwise, a node that has missed
         // membership changes could never catch up from the new members. The sender is still
         // authenticated by its peer certificate.
-        let is_about_chosen = matches!(
+        let is_catch_up = matches!(
             message,
             Message::Statement(Statement::Fetch { .. } | Statement::Fetched { .. })
         );
-        if !is_about_chosen && self.configurations.member(from).is_none() {
+        if !is_catch_up && self.configurations.member(from).is_none() {
             effects.emit(Note::Refused(from, Offence::Stranger));
             return;
         }
-        let refused = match message {
+        let result = match message {
             Message::Pledge(pledge) => self.on_pledge(from, pledge, effects),
             Message::Statement(statement) => self.on_statement(from, statement, effects),
         };
-        if let Err(offence) = refused {
+        if let Err(offence) = result {
             effects.emit(Note::Refused(from, offence));
         }
     }
 
+    /// Handles a promise or a vote.
     fn on_pledge(
         &mut self,
         from: NodeId,
@@ -86,6 +87,7 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
+    /// Handles any message other than a promise or a vote.
     fn on_statement(
         &mut self,
         from: NodeId,
@@ -305,9 +307,10 @@ impl<V: Value> Replica<V> {
         let chosen = self.learner.chosen();
         let electable = self.is_election_possible();
         let Some(proposer) = &mut self.proposer else { return };
-        let transfer = proposer.is_transferring();
-        let proved = proposer.leading_mut().is_some_and(|leading| chosen >= leading.first_noop);
-        if (proved && !transfer) || planted!(RivalsNeverYield) {
+        let is_transferring = proposer.is_transferring();
+        let has_committed =
+            proposer.leading_mut().is_some_and(|leading| chosen >= leading.first_noop);
+        if (has_committed && !is_transferring) || planted!(RivalsNeverYield) {
             if electable {
                 self.start_campaign(effects);
             }
@@ -344,14 +347,15 @@ impl<V: Value> Replica<V> {
             self.election.set_client(false);
             self.record_overtaking(first, entries);
         }
+
         let hears = self.live_ballot().filter(|heard| *heard > ballot);
-        let known = self.learner.chosen();
+        let own_chosen = self.learner.chosen();
         let may_count = self.may_vote_count(first, Slot(last));
         let learners = self.vote_counters(from, Slot(last));
         let mut out = Outbox { me: self.id, loopback: &mut self.loopback, effects: &mut *effects };
         if may_count && let Some(acceptor) = self.acceptor.as_mut() {
             let batch = ProposedBatch { ballot, first, entries };
-            let accepted = acceptor.on_accept(learners, &batch, known, window, &mut out)?;
+            let accepted = acceptor.on_accept(learners, &batch, own_chosen, window, &mut out)?;
             if planted!(FollowerVoteBeforeDurable)
                 && accepted
                 && from != self.id
@@ -366,6 +370,7 @@ impl<V: Value> Replica<V> {
                 out.send(from, refusal);
             }
         }
+
         self.learner.on_proposals(ballot, first, entries, &self.configurations);
         let chosen = if planted!(AcceptedIsChosen) { Slot(last) } else { chosen };
         self.learner.on_chosen(from, ballot, chosen);
@@ -448,6 +453,7 @@ impl<V: Value> Replica<V> {
             self.on_direct_read((from, generation), token, promised, effects);
             return Ok(());
         }
+
         self.learner.on_report(from, chosen);
         let takes_part = self.configurations.participants().contains(&from);
         if let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) {
@@ -464,6 +470,7 @@ impl<V: Value> Replica<V> {
             self.on_client_ack(from, ballot, hears);
             return Ok(());
         }
+
         // Do not track an acceptor as a follower if it has lost its log or has the wrong voter
         // generation. Members that are not acceptors are tracked, since one may be the next leader.
         let is_voter = generation.is_some_and(|it| self.governing().is_voter(from, it));
@@ -476,6 +483,7 @@ impl<V: Value> Replica<V> {
             self.mark_responsive(from);
             return self.on_promised_elsewhere(ballot, promised, hears, effects);
         }
+
         let Some(leading) = self.proposer.as_mut().and_then(Proposer::leading_mut) else {
             return Ok(());
         };

@@ -131,8 +131,9 @@ impl Election {
         self.change_timeout(|election| election.timing = timing);
     }
 
-    /// Applies a change that may shorten the leader's timeout. A leader that has already been
-    /// silent for longer times out at the next tick, which reports its loss and draws the jitter.
+    /// Applies a change that may shorten the leader's timeout. If the leader has already been
+    /// silent for longer than the new timeout, its timer is set to expire at the next tick.
+    /// `tick_timers` then reports the loss and picks a random wait, as for any other timeout.
     fn change_timeout(&mut self, change: impl FnOnce(&mut Election)) {
         let before = self.silence_max();
         change(self);
@@ -360,10 +361,10 @@ impl Election {
     /// `other` reports a newer leader, or if `is_better` is set.
     pub(super) fn offer_relay(&mut self, other: NodeId, ballot: Ballot, is_better: bool) {
         let interval = self.timing.election + self.timing.request;
-        let stays = self.relay.is_some_and(|(relay, known, silent)| {
+        let keeps_current_relay = self.relay.is_some_and(|(relay, known, silent)| {
             relay != other && known >= ballot && silent <= interval && !is_better
         });
-        if self.leader().is_none() && !stays {
+        if self.leader().is_none() && !keeps_current_relay {
             self.relay = Some((other, ballot, 0));
         }
     }

@@ -231,9 +231,10 @@ impl Lanes {
 impl<V: Value> Replica<V> {
     /// Updates the progress of each lane. Called once per tick.
     pub fn observe_lanes(&mut self, lane_of: impl Fn(NodeId) -> Option<BulkLane>) {
-        let older = self.lanes.step_downs.map(|(times, since)| (times, since + 1));
-        self.lanes.step_downs = older.filter(|(_, since)| *since < STEP_DOWN_MEMORY_TICKS);
+        let aged = self.lanes.step_downs.map(|(times, since)| (times, since + 1));
+        self.lanes.step_downs = aged.filter(|(_, since)| *since < STEP_DOWN_MEMORY_TICKS);
         self.lanes.lost_quorum_in_queue &= self.election.leader().is_none() && !self.is_leading();
+
         let election = self.election.timing().election;
         let peers = self.configurations.participants();
         self.lanes.peers.retain(|peer, _| peers.contains(peer));
@@ -254,11 +255,13 @@ impl<V: Value> Replica<V> {
                 (progress.received_bytes, progress.arriving) = (lane.received_bytes, arriving);
             }
         }
+
         // Keep the rate of a slow batch for one election timeout. It has to be compared with the
         // peers' rates, which may arrive only after the batch has been chosen.
-        let older = self.lanes.slow_batch.map(|(rate, since)| (rate, since + 1));
-        let older = older.filter(|(_, since)| *since < election && self.is_leading());
-        self.lanes.slow_batch = self.rate_of_slow_batch().map(|rate| (rate, 0)).or(older);
+        let previous_rate = self.lanes.slow_batch.map(|(rate, since)| (rate, since + 1));
+        let previous_rate =
+            previous_rate.filter(|(_, since)| *since < election && self.is_leading());
+        self.lanes.slow_batch = self.rate_of_slow_batch().map(|rate| (rate, 0)).or(previous_rate);
     }
 
     /// Returns the peers to which messages are queued or in transit. Retransmitting to such a peer
@@ -394,9 +397,9 @@ impl<V: Value> Replica<V> {
         let has_queue = |it: &PeerLanes| {
             it.consensus.busy >= bound || (bytes >= BULK_BYTES && it.bulk.busy >= bound)
         };
-        let is_full = |id| self.lanes.peers.get(&id).is_some_and(has_queue);
-        let is_slow =
-            age >= u64::from(bound) && self.lacks_quorum(|id| !batch.awaits(id) || !is_full(id));
+        let is_saturated = |id| self.lanes.peers.get(&id).is_some_and(has_queue);
+        let is_slow = age >= u64::from(bound)
+            && self.lacks_quorum(|id| !batch.awaits(id) || !is_saturated(id));
         // Count the batch as at least `BULK_BYTES`, the minimum that peers send to measure their
         // own rates. Latency dominates a smaller transfer, so its rate would compare unfairly with
         // theirs.
@@ -406,8 +409,8 @@ impl<V: Value> Replica<V> {
     /// Returns whether this node is the leader and `peer` has much faster links.
     pub(super) fn is_outpaced_by(&self, peer: NodeId) -> bool {
         let Some(rate) = self.lanes.reported.rates.get(&peer) else { return false };
-        let times = SPEEDUP_MIN * u64::from(self.lanes.threshold_factor());
-        self.slow_rate().is_some_and(|own| own.saturating_mul(times) < *rate)
+        let speedup = SPEEDUP_MIN * u64::from(self.lanes.threshold_factor());
+        self.slow_rate().is_some_and(|own_rate| own_rate.saturating_mul(speedup) < *rate)
     }
 
     /// Returns whether this leader is cut off, and `peer` may have better links although it cannot

@@ -338,15 +338,16 @@ pub struct StateReport<V> {
     pub seal: Option<Ballot>,
     /// The `first` of the request.
     pub first: Slot,
-    /// The sender's voter generation. `None` if it has none, or if it waits to check its own log.
+    /// The sender's voter generation. `None` if the sender has no generation, or is itself checking
+    /// whether its log was rolled back.
     pub generation: Option<VoterGeneration>,
     /// The highest promise.
     pub promised: Ballot,
     /// The end of the sender's chosen prefix.
     pub chosen: Slot,
-    /// The first open votes from slot `first` on.
+    /// The votes for unchosen slots from slot `first` on, as many as fit in one message.
     pub votes: Vec<Vote<V>>,
-    /// The last slot with an open vote, or 0 if there is none.
+    /// The last unchosen slot for which the sender has a vote, or 0 if there is none.
     pub last: Slot,
 }
 

@@ -73,12 +73,12 @@ impl<V: Value> Replica<V> {
         }
         let idle = self.proposer.as_ref().is_some_and(|p| matches!(p.phase, Phase::Idle));
         let governing = self.configurations.governing(self.learner.chosen().next());
-        let call = self.election.on_pre_vote_reply((from, generation), round, hears, governing);
-        let is_called = idle && call == Some(ElectionStep::Campaign);
+        let step = self.election.on_pre_vote_reply((from, generation), round, hears, governing);
+        let may_campaign = idle && step == Some(ElectionStep::Campaign);
         // A node that would be a poor leader lets other candidates go first, a few times.
         let is_unfit = || self.needs_snapshot().is_some() || self.would_be_stuck();
-        let waits = is_called && is_unfit() && self.election.skip_election();
-        if is_called && !waits {
+        let skips = may_campaign && is_unfit() && self.election.skip_election();
+        if may_campaign && !skips {
             self.start_campaign(effects);
         }
         Ok(())

@@ -100,8 +100,8 @@ pub struct Replica<V> {
     pub(super) fenced: bool,
     /// Set while the acceptor may not vote, because its log may have been rolled back.
     pub(super) wait: Option<Box<Wait<V>>>,
-    /// The highest ballot that a waiting peer has made this node promise, and the end of the log at
-    /// that time.
+    /// The highest ballot that this node has promised for a peer that is checking its log for a
+    /// rollback, and the end of the log at that time. See `rollback::wait`.
     pub(super) sealed: (Ballot, LogPosition),
     /// The newest configuration that any peer has reported.
     pub(super) newest_reported: ConfigurationNumber,
@@ -319,6 +319,7 @@ impl<V: Value> Replica<V> {
             follower.silent = follower.silent.saturating_add(1);
             follower.unheard = follower.unheard.saturating_add(1);
         }
+
         let governing = self.configurations.governing(chosen.next());
         let followed = governing
             .acceptors()

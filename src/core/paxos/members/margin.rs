@@ -117,17 +117,17 @@ impl<'a> Availability<'a> {
         };
         let now = self.working(Estimate::Optimistic);
         let mut after = self.working(self.estimate_without(node));
-        let (mut acceptors, proposers, learners) = self.configured_spares();
+        let (mut spare_acceptors, spare_proposers, spare_learners) = self.configured_spares();
         if self.leader.is_some_and(|it| it != node && now.proposers.contains(&it)) {
             // The current leader keeps running, so a phase-2 quorum is enough.
-            acceptors += (self.election_quorum() - self.phase2) as i64;
+            spare_acceptors += (self.election_quorum() - self.phase2) as i64;
         }
         let mut has_role = false;
         // For each role, work out who performs it while `node` is stopped.
         for (now, after, spares) in [
-            (&now.acceptors, &mut after.acceptors, acceptors),
-            (&now.proposers, &mut after.proposers, proposers),
-            (&now.learners, &mut after.learners, learners),
+            (&now.acceptors, &mut after.acceptors, spare_acceptors),
+            (&now.proposers, &mut after.proposers, spare_proposers),
+            (&now.learners, &mut after.learners, spare_learners),
         ] {
             has_role |= now.contains(&node);
             if now.contains(&node) && spares > 0 {

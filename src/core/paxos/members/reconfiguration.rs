@@ -150,8 +150,8 @@ impl<V: Value> Replica<V> {
     /// is chosen, the node knows every value that was chosen under earlier leaders.
     pub fn leads_in(&self) -> Option<ConfigurationNumber> {
         let Phase::Leading(leading) = &self.proposer.as_ref()?.phase else { return None };
-        let is_open = self.learner.chosen() >= leading.first_noop;
-        (is_open || planted!(ChangeBeforeFirstNoop)).then_some(leading.configuration)
+        let has_begun = self.learner.chosen() >= leading.first_noop;
+        (has_begun || planted!(ChangeBeforeFirstNoop)).then_some(leading.configuration)
     }
 
     /// Returns the voter generation that node `id` last reported to this leader. A *voter
@@ -177,9 +177,10 @@ impl<V: Value> Replica<V> {
         leading.positions.get(&id).copied()
     }
 
-    /// Starts a new voter generation, if this node has no acceptor, or its acceptor is fenced or
-    /// has an unchecked copy of a log. `generation` must be random and never used before. The new
-    /// acceptor's votes count once a configuration lists that generation.
+    /// Starts a new voter generation, if this node has no acceptor, or its acceptor may not vote
+    /// because its log was rolled back or is an unverified copy (see `rollback`). `generation` must
+    /// be random and never used before. The new acceptor's votes count once a configuration lists
+    /// that generation.
     pub fn become_voter(&mut self, generation: VoterGeneration, effects: &mut Effects<V>) {
         if self.acceptor.is_some() && self.waits_for() != Some(RollbackRisk::Copy) {
             return;

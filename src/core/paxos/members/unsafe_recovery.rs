@@ -150,10 +150,12 @@ pub fn recovery_records<V: Value>(
     if recovered.fenced {
         return Err(UnsafeRecoveryError::Fenced);
     }
-    let votes = recovered.generation.filter(|it| recovery.configuration.is_voter(me, *it));
-    if votes.is_none() {
+    let listed_generation =
+        recovered.generation.filter(|it| recovery.configuration.is_voter(me, *it));
+    if listed_generation.is_none() {
         return Err(UnsafeRecoveryError::NoVoter(me, recovered.generation));
     }
+
     // The new configuration goes into slot `at`, and takes effect at slot `end`.
     let at = recovery.last.next();
     let end = Slot(at.0.saturating_add(u64::from(genesis.window)));
@@ -170,6 +172,7 @@ pub fn recovery_records<V: Value>(
     if holds > recovery.last {
         return Err(UnsafeRecoveryError::HoldsMore { holds, known: recovery.last });
     }
+
     let records = entries_until(recovered, recovery, at, end);
     // The log may have entries after `recovery.last` only if an earlier, interrupted attempt at
     // this recovery wrote them. Such entries are identical to those in `records`.

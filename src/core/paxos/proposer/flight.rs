@@ -62,18 +62,19 @@ impl<V> Leading<V> {
 
     /// Returns the kind of batch that may be sent next, or `None` if the pipeline is full.
     pub(super) fn free_capacity(&self, high_latency: bool, now: u64) -> Option<Capacity> {
-        let taken = self.batches.iter().filter(|batch| batch.capacity == Capacity::Any).count();
+        let ordinary_batches =
+            self.batches.iter().filter(|batch| batch.capacity == Capacity::Any).count();
         let has_space = self.bytes_in_flight() < self.flight_bytes_max || planted!(FlightUnbounded);
         // On high-latency links, allow one further batch per tick while little data is in flight.
         let may_add = high_latency
             && self.bytes_in_flight() < BATCH_BYTES_MAX
             && self.batches.back().is_some_and(|last| last.proposed < now);
         let limit = if may_add { HIGH_LATENCY_BATCHES_MAX } else { BATCHES_IN_FLIGHT_MAX };
-        if taken < limit && has_space {
+        if ordinary_batches < limit && has_space {
             return Some(Capacity::Any);
         }
-        let is_free = self.batches.len() - taken < URGENT_BATCHES_MAX;
-        (is_free && !planted!(RenewalWaitsForPlace)).then_some(Capacity::Urgent)
+        let has_urgent_capacity = self.batches.len() - ordinary_batches < URGENT_BATCHES_MAX;
+        (has_urgent_capacity && !planted!(RenewalWaitsForPlace)).then_some(Capacity::Urgent)
     }
 }
 

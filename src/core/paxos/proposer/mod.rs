@@ -251,36 +251,40 @@ impl<V: Value> Proposer<V> {
             let Phase::Leading(leading) = &mut self.phase else { return };
             self.queue.drop_late(out);
             let window_end = Slot(chosen.0.saturating_add(configurations.window()));
-            // `last` is set while a membership change is pending. The ballot is valid up to it.
-            let last = if planted!(PhaseOneOnce) {
+            // `configuration_end` is set while a membership change is pending. It is the last slot
+            // for which this leader's ballot is valid.
+            let configuration_end = if planted!(PhaseOneOnce) {
                 None
             } else {
                 configurations.last_slot_of(leading.configuration)
             };
-            let end = last.map_or(window_end, |last| last.min(window_end));
+            let end = configuration_end.map_or(window_end, |last| last.min(window_end));
             let space = end.0.saturating_sub(leading.next.previous().0);
+
             let has_own = !leading.recovered.is_empty() || !leading.own.is_empty();
             // As an exception, do not hold small commands back while a large value is in flight.
             // During that long wait, another large value could join their batch and slow them down.
             let is_behind_values = leading.batches.iter().any(Batch::ends_with_large_value);
             let is_due = has_own || is_behind_values || self.queue.holds(BATCH_THRESHOLD);
-            let may_wait = !is_due && last.is_none();
-            let waits = self.low_latency && may_wait && !leading.batches.is_empty();
-            if space == 0 || waits {
+            let may_wait = !is_due && configuration_end.is_none();
+            let holds_back = self.low_latency && may_wait && !leading.batches.is_empty();
+            if space == 0 || holds_back {
                 return;
             }
+
             let capacity =
                 leading.free_capacity(high_latency && !self.low_latency, self.queue.now());
             let Some(capacity) = capacity else { return };
             let space = usize::try_from(space).unwrap_or(usize::MAX).min(BATCH_ENTRIES_MAX);
             let (entries, commands) = match capacity {
-                Capacity::Any => self.next_batch(space, stamps, last.is_some(), out),
-                Capacity::Urgent if has_own || last.is_some() => return,
+                Capacity::Any => self.next_batch(space, stamps, configuration_end.is_some(), out),
+                Capacity::Urgent if has_own || configuration_end.is_some() => return,
                 Capacity::Urgent => self.urgent_batch(space, stamps, out),
             };
             if entries.is_empty() {
                 return;
             }
+
             let Phase::Leading(leading) = &self.phase else { return };
             let mut batch = Batch::new(leading, entries, capacity, self.queue.now());
             let governing = configurations.governing(batch.last());
@@ -295,6 +299,7 @@ impl<V: Value> Proposer<V> {
                     *acceptor == out.me || !behind.contains(acceptor),
                 );
             }
+
             // Also send the batch to the members of the next configuration, so that they do not
             // have to fetch these entries later.
             let newest = configurations.newest();
@@ -312,20 +317,22 @@ impl<V: Value> Proposer<V> {
 
     /// Builds a batch of up to `space` entries, and returns it with its number of commands.
     ///
-    /// `fills` is true while a membership change is pending. The change takes effect only after the
-    /// remaining slots of the old configuration are chosen, and reads are blocked until then. To
-    /// shorten that wait, those slots are filled with no-ops, which replicate faster than commands.
+    /// `fills_with_noops` is true while a membership change is pending. The change takes effect
+    /// only after the remaining slots of the old configuration are chosen, and reads are blocked
+    /// until then. To shorten that wait, those slots are filled with no-ops, which replicate faster
+    /// than commands.
     fn next_batch(
         &mut self,
         space: usize,
         stamps: Stamps,
-        fills: bool,
+        fills_with_noops: bool,
         out: &mut Outbox<'_, V>,
     ) -> (Vec<Arc<Entry<V>>>, u64) {
         let Phase::Leading(leading) = &mut self.phase else { return (Vec::new(), 0) };
-        let is_open = leading.transfer.is_none();
-        let takes_commands =
-            is_open && leading.may_stamp(stamps) && (!fills || planted!(ChangeFilledWithCommands));
+        let is_staying_leader = leading.transfer.is_none();
+        let takes_commands = is_staying_leader
+            && leading.may_stamp(stamps)
+            && (!fills_with_noops || planted!(ChangeFilledWithCommands));
         let mut entries: Vec<Arc<Entry<V>>> = Vec::new();
         let mut bytes = 0;
         let mut commands = 0;
@@ -336,14 +343,14 @@ impl<V: Value> Proposer<V> {
                 commands +=
                     u64::from(!is_first_noop && matches!(found.payload, Payload::Command(_)));
                 found
-            } else if let Some(payload) = leading.own.pop_front_if(|_| is_open) {
+            } else if let Some(payload) = leading.own.pop_front_if(|_| is_staying_leader) {
                 leading.stamped(payload, stamps)
             } else if let Some(command) =
                 takes_commands.then(|| self.queue.pop(slot, stamps.applied, out)).flatten()
             {
                 commands += 1;
                 leading.stamped(Payload::Command(command), stamps)
-            } else if fills {
+            } else if fills_with_noops {
                 Arc::new(Entry::noop())
             } else {
                 break;

@@ -230,11 +230,11 @@ impl<V: Value> Proposer<V> {
             return timing.request;
         }
         // If `vote_ticks` is 0, the acceptor's response time has not been measured yet.
-        let least = match vote_ticks {
+        let wait_min = match vote_ticks {
             1.. if bytes < BULK_BYTES => timing.heartbeat * RESEND_HEARTBEATS_MIN,
             _ => timing.request,
         };
-        least.max(vote_ticks.saturating_mul(RESEND_FACTOR))
+        wait_min.max(vote_ticks.saturating_mul(RESEND_FACTOR))
     }
 
     /// Handles an acceptor's vote for the slots `first..=last`.
@@ -253,10 +253,10 @@ impl<V: Value> Proposer<V> {
             if let Some(pending) = batch.pending.remove(&from)
                 && let Some(follower) = leading.followers.get_mut(&from)
             {
-                let before = follower.vote_ticks - follower.vote_ticks.div_ceil(VOTE_TICKS_DECAY);
+                let decayed = follower.vote_ticks - follower.vote_ticks.div_ceil(VOTE_TICKS_DECAY);
                 // Use at least one tick, because zero means that there is no measurement.
                 follower.vote_ticks =
-                    before.max(pending.response_ticks(follower.vote_ticks)).max(1);
+                    decayed.max(pending.response_ticks(follower.vote_ticks)).max(1);
             }
         }
     }

@@ -134,16 +134,19 @@ impl<V: Value> CommandQueue<V> {
         let ticks = command.take_ticks_left().map(|left| (self.now, self.now.saturating_add(left)));
         let weight = command.weight();
         let is_urgent = command.is_urgent();
-        let (entries, bytes) =
+        let (extra_entries, extra_bytes) =
             if is_urgent { (URGENT_ENTRIES_MAX, URGENT_BYTES_MAX) } else { (0, 0) };
-        if self.len() >= ENTRIES_MAX + entries || self.bytes + weight > BYTES_MAX + bytes {
+        if self.len() >= ENTRIES_MAX + extra_entries
+            || self.bytes + weight > BYTES_MAX + extra_bytes
+        {
             if let Some(token) = token {
                 out.reject(token, Rejection::QueueFull);
             }
             return;
         }
-        // A repeated command has no deadline, so its copies would never be dropped as late. They
-        // could keep the queue so long that all client writes time out.
+        // A command that nodes keep proposing (see `Value::is_repeated`) has no deadline, so its
+        // copies would never be dropped as late. They could keep the queue so long that all client
+        // writes time out.
         if ticks.is_none() && command.is_repeated() && self.merge(&command) {
             return;
         }
@@ -153,6 +156,7 @@ impl<V: Value> CommandQueue<V> {
         {
             return;
         }
+
         self.bytes += weight;
         // An overload ends when the queue has run empty.
         self.is_overloaded &= self.len() > 0;

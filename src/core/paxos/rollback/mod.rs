@@ -25,7 +25,8 @@
 //!
 //! The check costs one message per new connection, and one per acceptor in each election.
 //!
-//! If the node can tell that its log may be old, [`wait`] covers both cases.
+//! The module [`wait`] covers both of the missed cases, provided that the node can tell that its
+//! log may be old.
 
 pub mod wait;
 
@@ -121,10 +122,10 @@ impl Memory {
             None => PledgedSinceStart { first: (sent.ballot, slot), highest: sent, lowest: slot },
             Some(since) if since.highest.ballot > sent.ballot => since,
             Some(PledgedSinceStart { first, highest, lowest }) => {
-                let is_same = highest.ballot == sent.ballot;
-                let lowest = if is_same { lowest.min(slot) } else { slot };
+                let is_same_ballot = highest.ballot == sent.ballot;
+                let lowest = if is_same_ballot { lowest.min(slot) } else { slot };
                 let first = if first.0 == sent.ballot { (first.0, lowest) } else { first };
-                let highest = if is_same { highest.max(sent) } else { sent };
+                let highest = if is_same_ballot { highest.max(sent) } else { sent };
                 PledgedSinceStart { first, highest, lowest }
             }
         });

@@ -1,15 +1,17 @@
 //! Keeps an acceptor from voting while its log may be an old copy.
 //!
 //! Such an acceptor *waits*: it neither promises nor votes, and does not confirm reads. It asks the
-//! other acceptors for their state, until their reports cover every quorum that it may have been
-//! in. It then fetches the entries that they know to be chosen, and logs their open votes and their
+//! other acceptors for their state, until every quorum that it may have been in contains a
+//! *witness*: a peer that has reported from an intact log. It then fetches the entries that the
+//! peers know to be chosen. It also logs their *open* votes (those for unchosen slots) and their
 //! highest promise as its own. Whatever a quorum promised or chose is then in its log again.
 //!
 //! That does not cover a quorum that was still forming. A paused candidate may hold a promise that
-//! the acceptor has lost, and complete its quorum with a peer that has already reported. A copy
-//! therefore asks twice. The second request makes each peer promise the *seal*, a ballot far above
-//! all those of the first reports, so that no earlier ballot can complete a quorum. The seal causes
-//! an election, which would be too costly after every boot, so a rebooted acceptor asks only once.
+//! the acceptor has lost, and complete its quorum with a peer that has already reported. An
+//! acceptor whose log files were copied therefore asks twice. The second request makes each peer
+//! promise the *seal*, a ballot far above all those of the first reports, so that no earlier ballot
+//! can complete a quorum. The seal causes an election, which would be too costly after every boot,
+//! so an acceptor that waits merely because its host has rebooted asks only once.
 //!
 //! The waiting node's proposer and learner work as usual, and it responds to other waiting nodes.
 
@@ -23,8 +25,9 @@ use crate::paxos::outbox::Outbox;
 use crate::paxos::replica::Replica;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How far the seal's counter exceeds the highest reported counter. A candidate gets this far ahead
-/// only if that many of its campaigns in a row pass the pre-vote and then reach no reporting peer.
+/// How far the seal's counter exceeds the highest reported counter. A candidate's counter can
+/// exceed the seal only after this many consecutive campaigns that passed the pre-vote, but then
+/// reached none of the reporting peers.
 pub const SEAL_COUNTERS: u64 = 1_000;
 
 /// The longest interval between two requests to a silent peer, in election timeouts.
@@ -250,8 +253,8 @@ impl<V: Value> Replica<V> {
         Ok(())
     }
 
-    /// Promises `seal`, and returns whether this node may report that. The promise must be durable
-    /// first, so it is usually the repetition of a request that gets the response.
+    /// Promises `seal`, and returns whether this node may respond now. The promise must be durable
+    /// first, so the first request usually gets no response, and the peer's retry does.
     fn promise_seal(&mut self, seal: Ballot, effects: &mut Effects<V>) -> bool {
         if let Some(wait) = &mut self.wait {
             // The log refuses a vote below its promise, so the seal is adopted after the votes.
@@ -282,16 +285,19 @@ impl<V: Value> Replica<V> {
             return Err(Offence::Malformed);
         }
         self.check_plausible(promised)?;
+
         let Some(wait) = &mut self.wait else { return Ok(()) };
         let before = wait.reports.get(&from).copied();
         let expected = before.map_or(Slot(1), |reported| reported.next);
-        // A response to an earlier process may be older than the pledges that were lost.
+        // Ignore a response to another request. In particular, a response to an earlier process of
+        // this node may predate the promises and votes that were lost.
         if incarnation != self.incarnation || seal != wait.seal || first != expected {
             return Ok(());
         }
         if before.is_some_and(|reported| reported.is_complete()) {
             return Ok(());
         }
+
         // Later slots had no vote at the time of the first page, so they need not be awaited.
         let last = before.map_or(last, |reported| reported.last.min(last));
         let next = votes.iter().map(|vote| vote.slot).max().unwrap_or(last).next();
@@ -324,7 +330,8 @@ impl<V: Value> Replica<V> {
             return self.adopt(effects);
         }
         let Some(wait) = &mut self.wait else { return };
-        // The seal keeps the incarnation, or its proposer would suspect a clone of itself.
+        // Raise only the counter. With another incarnation, the proposer that owns this ballot
+        // would conclude that a second process is using its ID.
         let number = wait.promised.number.value();
         let number = number.saturating_add(SEAL_COUNTERS * PROPOSERS_PER_COUNTER);
         wait.promised.number = ProposalNumber::from_raw(number);

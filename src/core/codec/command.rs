@@ -351,12 +351,12 @@ pub fn decode_command(input: &Bytes) -> Result<Command, DecodeError> {
     };
     let command = envelope.with(requester, operation);
     // The dedicated put and delete formats keep the smaller value limit of cluster version 1.
-    let most = if matches!(kind, ANY_REQUEST | SCOPED_REQUEST) {
+    let value_bytes_max = if matches!(kind, ANY_REQUEST | SCOPED_REQUEST) {
         LARGE_VALUE_BYTES_MAX
     } else {
         VALUE_BYTES_MAX
     };
-    command.check_limits(most).map_err(|error| DecodeError::invalid(COMMAND, error))?;
+    command.check_limits(value_bytes_max).map_err(|error| DecodeError::invalid(COMMAND, error))?;
     Ok(command)
 }
 

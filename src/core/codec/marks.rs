@@ -13,8 +13,8 @@
 //! * Kind 9, *timed and exclusive*, is like kind 1, but the leader keeps only one command of this
 //!   kind in flight at a time. It requires cluster version 5.
 //! * Kind 10, *dated*, is stored in the log, directly in front of a write that has a request id. It
-//!   holds a replicated time before which no copy of the write was sent. It requires cluster
-//!   version 8.
+//!   holds a replicated time at or before the client's first attempt to send the write. It requires
+//!   cluster version 8.
 //!
 //! The internal commands are stored in the log:
 //!
@@ -135,8 +135,8 @@ pub(super) fn begin_dated(sent_after: ClusterTime, out: &mut Vec<u8>) {
     flat::encode(LAYOUT, DATED, &sent_after.0, out);
 }
 
-/// Returns the time before which no copy of the write was sent, if the command is dated, and the
-/// inner command. Any other wrapper must have been removed.
+/// Splits a command into the time in its dated wrapper, if it has one, and the inner command. Any
+/// other wrapper must have been removed.
 #[inline]
 pub fn split_sent_after(input: &[u8]) -> (Option<ClusterTime>, &[u8]) {
     let [LAYOUT, DATED, fields @ ..] = input else { return (None, input) };

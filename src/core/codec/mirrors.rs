@@ -4,9 +4,9 @@
 //! derives the original type's encoding from the mirror. A mirror must list every variant, so a new
 //! request type does not compile until it has an encoding.
 //!
-//! RPC frames and log commands keep their older,
-//! dedicated formats for put, get, delete and list. All requests that were added in cluster version
-//! 4 or later use the mirrors. (The cluster version determines which formats nodes may write.)
+//! RPC frames and log commands keep their older, dedicated formats for put, get, delete and list.
+//! All requests that were added in cluster version 4 or later use the mirrors. (The cluster version
+//! determines which formats nodes may write.)
 //!
 //! Variants are encoded by name and fields by position, so fields must not be reordered.
 //!

@@ -49,9 +49,12 @@ pub(super) struct Partners {
 
 impl Partners {
     pub(super) fn new(seed: u64) -> Partners {
-        let candidates = BTreeMap::new();
-        let chosen = VecDeque::new();
-        Partners { jitter: Jitter::new(seed), candidates, current: chosen, failures: 0 }
+        Partners {
+            jitter: Jitter::new(seed),
+            candidates: BTreeMap::new(),
+            current: VecDeque::new(),
+            failures: 0,
+        }
     }
 
     /// Adds a possible partner.

@@ -117,17 +117,17 @@ impl Table {
         records_max: usize,
         wanted: impl Fn(usize) -> bool,
     ) -> Buckets {
-        let mut some = Buckets::default();
+        let mut selected = Buckets::default();
         let mut records = 0;
         for bucket in (first..first + BUCKETS).map(|bucket| bucket % BUCKETS) {
-            let more = self.buckets[bucket].records.len();
-            if !wanted(bucket) || (records > 0 && records + more > records_max) {
+            let in_bucket = self.buckets[bucket].records.len();
+            if !wanted(bucket) || (records > 0 && records + in_bucket > records_max) {
                 continue;
             }
-            records += more;
-            some.add(bucket);
+            records += in_bucket;
+            selected.add(bucket);
         }
-        some
+        selected
     }
 
     /// Returns the records in `buckets`, ordered by bucket and then by node ID.

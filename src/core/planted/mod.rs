@@ -396,11 +396,14 @@ mod switch {
         RenewalWaitsForPlace = "renewal-waits-for-place",
         /// The leader keeps four batches in flight, regardless of how long they take.
         FlightUnbounded = "flight-unbounded",
-        /// An acceptor whose log is a copy votes without asking its peers.
+        /// An acceptor whose log files were copied, and so may be outdated, votes without asking
+        /// its peers for their state.
         CopyVotesAtOnce = "copy-votes-at-once",
-        /// An acceptor whose log is a copy hears from its peers, but does not adopt their votes.
+        /// An acceptor whose log files were copied asks its peers for their state, but does not
+        /// adopt their votes.
         ReportedVotesNotAdopted = "reported-votes-not-adopted",
-        /// An acceptor whose log is a copy lets a quorum with its lost pledges complete later.
+        /// An acceptor whose log files were copied does not make its peers promise a higher ballot.
+        /// A quorum that includes one of its lost promises or votes can then still complete.
         CopyNotSealed = "copy-not-sealed",
         /// Nodes take entries from their peers without comparing the entries that both have.
         HistoriesNotCompared = "histories-not-compared",

@@ -56,8 +56,11 @@ impl HashedFile {
     /// is the metadata of `other`.
     fn equals(&self, other: &File, stamp: Stamp) -> io::Result<bool> {
         // Avoid reading if it is the same, unchanged file, or if the lengths differ.
-        if stamp == self.stamp || stamp.length != self.stamp.length {
-            return Ok(stamp == self.stamp);
+        if stamp == self.stamp {
+            return Ok(true);
+        }
+        if stamp.length != self.stamp.length {
+            return Ok(false);
         }
         let file = File::open(&self.path)?;
         let mut ours = vec![0; CHUNK_BYTES];
@@ -94,9 +97,10 @@ impl Checksums {
         }
         let digest = hash(&file)?;
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
+        let (changed_seconds, _) = stamp.changed;
         // The length check keeps pipes out of the cache. They report a length of 0, and cannot be
         // read a second time for a comparison.
-        if stamp.length > 0 && stamp.changed.0 <= now - AGE_SECONDS_MIN {
+        if stamp.length > 0 && changed_seconds <= now - AGE_SECONDS_MIN {
             let mut hashed = lock();
             hashed.insert(0, HashedFile { path: path.to_owned(), stamp, digest });
             hashed.truncate(REMEMBERED_MAX);

@@ -68,16 +68,19 @@ pub(crate) fn compare(
     let mut same = sha256(installed)? == *wanted;
     // Check the running process too. An interrupted deployment may have installed the new file
     // without restarting the node.
-    if let Some(pid) = running.filter(|_| same && ps::IS_NEEDED) {
+    if same
+        && ps::IS_NEEDED
+        && let Some(pid) = running
+    {
         // Without `/proc`, the process's executable cannot be read. Assume that it is the installed
         // file if the process started after the file was written. Allow one second for rounding by
         // `ps`.
-        let process = ps::find(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
-        same = process <= fs::metadata(installed)?.modified()?.elapsed().ok();
-    } else if let Some(pid) = running.filter(|_| same) {
-        let runs = PathBuf::from(format!("/proc/{pid}/exe"));
+        let process_age = ps::find(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
+        same = process_age <= fs::metadata(installed)?.modified()?.elapsed().ok();
+    } else if same && let Some(pid) = running {
+        let running_file = PathBuf::from(format!("/proc/{pid}/exe"));
         let inode = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
-        same = inode(&runs)? == inode(installed)? || sha256(&runs)? == *wanted;
+        same = inode(&running_file)? == inode(installed)? || sha256(&running_file)? == *wanted;
     }
     Ok(if same { FileState::Same } else { FileState::Differs })
 }
@@ -87,8 +90,8 @@ pub(crate) fn compare(
 pub(crate) fn copy(source: &Path, target: &Path, copied: impl Fn(u64, u64)) -> io::Result<()> {
     let temporary = target.with_file_name(".paxos.new");
     let mut from = File::open(source)?;
-    let mut to = OpenOptions::new();
-    let mut to = to.write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
+    let mut to =
+        OpenOptions::new().write(true).create(true).truncate(true).mode(0o755).open(&temporary)?;
     let total = from.metadata()?.len();
     let mut done = 0;
     while let chunk @ 1.. = io::copy(&mut from.by_ref().take(CHUNK_BYTES as u64), &mut to)? {

@@ -155,10 +155,10 @@ fn began(pid: u32) -> Option<u64> {
 
 /// Returns whether the lock at `path` is held, and has not expired.
 pub(crate) fn is_held(path: &Path) -> bool {
-    locked(path, false).is_ok_and(|mut file| {
-        read(&mut file).line.is_some_and(|line| !line.process.is_some_and(|it| it.is_gone()))
-            && since_renewal(&file).is_ok_and(|age| age < TTL)
-    })
+    let Ok(mut file) = locked(path, false) else { return false };
+    let Some(record) = read(&mut file).line else { return false };
+    let has_holder_exited = record.process.is_some_and(|process| process.is_gone());
+    !has_holder_exited && since_renewal(&file).is_ok_and(|age| age < TTL)
 }
 
 /// The locks that this process holds, by path. An entry is removed when its lock is released or its
@@ -194,7 +194,7 @@ impl Locks {
         for lock in self.held().values() {
             // Ignore the result, because the lock is checked again before the next change to the
             // host.
-            let _lost = lock.renew();
+            let _ = lock.renew();
         }
     }
 
@@ -227,6 +227,7 @@ impl HostLock {
         let mut file = locked(path, true)?;
         let content = read(&mut file);
         let other_run = content.last().filter(|last| last.run != holder.run);
+        // A run that has lost the lock to another run may not reacquire it.
         if holder.comes_again
             && let Some(last) = other_run
         {
@@ -234,6 +235,8 @@ impl HostLock {
             let renewed_seconds = since_renewal(&file)?.as_secs();
             return Ok(Err(Busy { who, renewed_seconds, took_it: true }));
         }
+
+        // Without `force`, refuse if another run holds the lock and the lock has not expired.
         if let Some(line) = content.line
             && line.holder.run != holder.run
             && !holder.force
@@ -245,6 +248,7 @@ impl HostLock {
             let renewed_seconds = age.as_secs();
             return Ok(Err(Busy { who, renewed_seconds, took_it: false }));
         }
+
         // `force` and `comes_again` apply only to this request, so do not store them.
         let holder = LockOwner { force: false, comes_again: false, ..holder.clone() };
         let run = holder.run.clone();
@@ -269,13 +273,12 @@ impl HostLock {
 impl Drop for HostLock {
     fn drop(&mut self) {
         // Ignore errors, because the lock expires anyway.
-        let _stale_soon =
-            locked(&self.path, false).and_then(|mut file| match read(&mut file).line {
-                Some(line) if line.token == self.token => {
-                    write(&mut file, &Content { line: None, last: Some(line.holder) })
-                }
-                _ => Ok(()),
-            });
+        let _ = locked(&self.path, false).and_then(|mut file| match read(&mut file).line {
+            Some(line) if line.token == self.token => {
+                write(&mut file, &Content { line: None, last: Some(line.holder) })
+            }
+            _ => Ok(()),
+        });
     }
 }
 

@@ -173,15 +173,18 @@ impl Call {
         (paths.into(), what.into())
     }
 
-    /// Returns a copy of the call with `~/` expanded to `home`, because the agent of 0.1.0 does
-    /// not expand it. That agent inspects the stopped nodes of 0.1.0 before a deployment replaces
-    /// their binary. Returns `None` if the node's directory does not start with `~/`.
+    /// Returns a copy of the call with `~/` expanded to `home`, or `None` if the node's directory
+    /// does not start with `~/`.
+    ///
+    /// The agent of release 0.1.0 does not expand `~/` itself. That agent still runs on a host
+    /// until a deployment replaces the host's binary.
     pub(crate) fn resolved(&self, home: &Path) -> Option<Call> {
-        let whole = |path: &Path| path.strip_prefix("~").ok().map(|below| home.join(below));
-        let directory = whole(&self.subject().0.directory())?;
+        let expand = |path: &Path| path.strip_prefix("~").ok().map(|below| home.join(below));
+        let (service, _) = self.subject();
+        let directory = expand(&service.directory())?;
         let mut call = self.clone();
         if let Call::Adopt { executable, .. } = &mut call
-            && let Some(path) = whole(executable)
+            && let Some(path) = expand(executable)
         {
             *executable = path;
         }
@@ -350,6 +353,7 @@ impl Reply {
     }
 }
 
+/// Returns the response's list of addresses in use, if it has one.
 fn held_in(response: &mut Answer) -> Option<&mut Vec<PortHolder>> {
     match response {
         Answer::Found(found) => Some(&mut found.held),

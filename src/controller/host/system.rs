@@ -48,6 +48,11 @@ const PUBLIC: u32 = 0o755;
 /// The number of checksum digits used to distinguish builds of the same version.
 const SUM_CHARS: usize = 12;
 
+/// Field positions in a passwd(5) entry. The first two are the same in a group(5) entry.
+const NAME_FIELD: usize = 0;
+const ID_FIELD: usize = 2;
+const HOME_FIELD: usize = 5;
+
 /// Returns the installation path of the executable with this version and checksum.
 pub fn version_path(version: &str, digest: &Digest) -> PathBuf {
     let name = format!("{version}-{}", hex::encode(&digest[..SUM_CHARS / 2]));
@@ -69,12 +74,12 @@ fn account_named(name: &str) -> Option<Account> {
 
 /// Returns the user name for a UID, or a text such as "number 1001" if the host has no such user.
 pub(crate) fn user_name(user: u32) -> String {
-    passwd(user, 0).unwrap_or_else(|| format!("number {user}"))
+    passwd(user, NAME_FIELD).unwrap_or_else(|| format!("number {user}"))
 }
 
 /// Returns the home directory of a user.
 pub(crate) fn home_of(user: u32) -> Option<PathBuf> {
-    passwd(user, 5).map(PathBuf::from)
+    passwd(user, HOME_FIELD).map(PathBuf::from)
 }
 
 /// Looks up a user or group on behalf of the controller, which sends the query as a request to read
@@ -82,16 +87,15 @@ pub(crate) fn home_of(user: u32) -> Option<PathBuf> {
 ///
 /// Returns `None` if `file` starts with neither [`names::NUMBER_OF`] nor [`names::NAME_OF`].
 pub(crate) fn look_up(file: &str) -> Option<io::Result<Option<Vec<u8>>>> {
-    // In a passwd or group entry, field 0 is the name and field 2 is the numeric ID.
     let parse_query = |prefix, field| Some((file.strip_prefix(prefix)?.split_once('/')?, field));
-    let ((list, name), field) =
-        parse_query(names::NUMBER_OF, 2).or_else(|| parse_query(names::NAME_OF, 0))?;
+    let ((database, name), field) = parse_query(names::NUMBER_OF, ID_FIELD)
+        .or_else(|| parse_query(names::NAME_OF, NAME_FIELD))?;
     // If the name to resolve is already a numeric ID, return it unchanged. Such an ID is valid even
     // without a passwd or group entry.
-    if field > 0 && name.parse::<u32>().is_ok() {
+    if field == ID_FIELD && name.parse::<u32>().is_ok() {
         return Some(Ok(Some(name.into())));
     }
-    Some(Command::new("getent").args([list, "--", name]).output().map(|output| {
+    Some(Command::new("getent").args([database, "--", name]).output().map(|output| {
         let found = output.stdout.split(|byte| *byte == b':').nth(field);
         found.filter(|found| !found.is_empty()).map(<[u8]>::to_vec)
     }))

@@ -105,18 +105,21 @@ pub(crate) fn poll_while_advancing<P: Ord + Copy>(
     interval: Duration,
     mut poll: impl FnMut() -> Option<P>,
 ) -> Result<Result<(), P>, Failure> {
-    let (Some(mut reached), mut setbacks) = (poll(), 0) else { return Ok(Ok(())) };
+    let Some(mut reached) = poll() else { return Ok(Ok(())) };
+    let mut setbacks = 0;
     loop {
         let before = reached;
         let is_done = || {
-            let now = poll();
-            reached = now.unwrap_or(reached);
-            Ok(now.is_none().then_some(()))
+            let progress = poll();
+            reached = progress.unwrap_or(reached);
+            Ok(progress.is_none().then_some(()))
         };
         if poll_unless_stopped(STOP_GRACE, limit, interval, is_done)?.is_some() {
             return Ok(Ok(()));
         }
-        setbacks += u32::from(reached < before);
+        if reached < before {
+            setbacks += 1;
+        }
         if reached == before || setbacks > SETBACKS_MAX {
             return Ok(Err(reached));
         }

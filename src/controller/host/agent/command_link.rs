@@ -61,7 +61,8 @@ impl CommandLink {
         let sidecars = entries(&self.sidecars).into_iter().map(|it| it.join(names::EXECUTABLE));
         let binary = [self.of_nodes.clone()].into_iter().chain(sidecars).find(|it| it.is_file());
         if binary.is_none() && fs::read_link(&self.for_cron).is_ok_and(|it| it == self.program) {
-            let _read_only = fs::remove_file(&self.for_cron);
+            // Ignore a failure, because some systems have a read-only `/usr`.
+            let _ = fs::remove_file(&self.for_cron);
         }
         match (binary, self.is_ours()) {
             (Some(binary), true) => self.point_at(&binary)?,
@@ -82,8 +83,9 @@ impl CommandLink {
     }
 
     fn link_for_cron(&self) {
-        // The Debian package has its own binary there, and some systems have a read-only `/usr`.
-        let _taken_or_read_only = symlink(&self.program, &self.for_cron);
+        // Ignore a failure. The Debian package has its own binary at this path, and some systems
+        // have a read-only `/usr`.
+        let _ = symlink(&self.program, &self.for_cron);
     }
 }
 

@@ -34,27 +34,27 @@ fn inspect(paths: &NodePaths, nearest: &Path) -> Result<DirectoryState, String> 
         access(path, Access::WRITE_OK | Access::EXEC_OK)
             .map_err(|error| format!("cannot write to {}: {error}", path.display()))
     };
-    let mut found = fs::symlink_metadata(directory);
-    let is_own = !matches!(paths.layout, Layout::System { .. });
-    if is_own {
+    let mut metadata = fs::symlink_metadata(directory);
+    let is_user_installation = !matches!(paths.layout, Layout::System { .. });
+    if is_user_installation {
         // Follow a symlink. Only a system-wide installation requires a real directory.
-        found = fs::metadata(directory).or(found);
+        metadata = fs::metadata(directory).or(metadata);
     }
-    let Some(found) = unless_missing(found).map_err(|error| error.to_string())? else {
+    let Some(metadata) = unless_missing(metadata).map_err(|error| error.to_string())? else {
         return writable(nearest).map(|()| DirectoryState::Free);
     };
-    if !found.is_dir() {
+    if !metadata.is_dir() {
         return Err(format!("{} is not a directory", directory.display()));
     }
     writable(directory)?;
-    let is_owner = |account: Account| account.user == found.uid();
+    let is_owner = |account: Account| account.user == metadata.uid();
     if fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none()) {
         Ok(DirectoryState::Free)
-    } else if is_own || system::account().is_some_and(is_owner) {
+    } else if is_user_installation || system::account().is_some_and(is_owner) {
         Ok(DirectoryState::Held)
     } else {
         let directory = directory.display();
-        let user = found.uid();
+        let user = metadata.uid();
         Err(format!("{directory} belongs to another user ({user}) and is not empty"))
     }
 }
@@ -77,9 +77,12 @@ fn start_blocker(paths: &NodePaths, nearest: &Path) -> Option<String> {
             // The account must be able to enter every ancestor of the data directory. Skip
             // `system::STATE` (the default parent) and the data directory itself, because the
             // deployment will set their permissions.
-            let above = nearest.ancestors().skip(usize::from(nearest == paths.directory));
-            let above = above.filter(|path| *path != Path::new(system::STATE));
-            let closed = above.into_iter().find(|path| !may_enter(path, account))?;
+            let closed = nearest
+                .ancestors()
+                .filter(|path| {
+                    *path != paths.directory.as_path() && *path != Path::new(system::STATE)
+                })
+                .find(|path| !may_enter(path, account))?;
             Some(format!(
                 "the account {} has no permission to enter {}",
                 system::ACCOUNT,

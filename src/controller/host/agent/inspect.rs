@@ -49,10 +49,11 @@ pub(crate) fn find(
     let opened = unless_hidden(unless_missing(paths.open()), other_user.as_ref());
     let directory = context(paths, format!("open {}", paths.directory.display()), opened)?;
     let read = |name: &String| read_file(paths, name, other_user.as_ref());
-    let settings_at = files.iter().position(|name| name == names::SETTINGS);
+    let settings_index = files.iter().position(|name| name == names::SETTINGS);
     let files: Vec<Option<Vec<u8>>> = files.iter().map(read).collect::<Result<_, _>>()?;
     let log = directory.as_ref().map_or(Ok(false), |directory| has_log(paths, directory));
     let log = context(paths, "look for its log", unless_hidden(log, other_user.as_ref()))?;
+
     // A pod's process may start before the node is deployed, and then waits for its files.
     let (running, waiting) =
         if awaits_deployment(paths) { (None, process) } else { (process, None) };
@@ -62,6 +63,7 @@ pub(crate) fn find(
     });
     let key = unless_hidden(key.transpose(), other_user.as_ref());
     let node_key = context(paths, "read its public key", key)?.flatten();
+
     let executable = match (&other_user, wanted) {
         (None, Some(wanted)) => executable::compare(&paths.executable(), running, wanted),
         _ => Ok(FileState::Absent),
@@ -74,18 +76,20 @@ pub(crate) fn find(
         (Some(_), None) => started::outdated(paths),
         _ => Ok(Outdated::default()),
     };
-    let held = match running {
+
+    let conflicts = match running {
         None => port_conflicts(&paths.listen, &paths.node),
         // A running node holds its current ports itself, so check only the new ports for conflicts.
         // The current ports come from the settings file. If the caller did not request that file,
         // skip the check.
-        Some(_) => listens_on(paths, settings_at.and_then(|at| files[at].as_deref()))
+        Some(_) => listens_on(paths, settings_index.and_then(|index| files[index].as_deref()))
             .map_or_else(Vec::new, |now| new_port_conflicts(&paths.listen, &now, &paths.node)),
     };
+
     Ok(HostState {
         directory: directory.is_some(),
         log,
-        genesis: directory.is_some_and(|held| held.has(names::GENESIS).unwrap_or(false)),
+        genesis: directory.is_some_and(|directory| directory.has(names::GENESIS).unwrap_or(false)),
         running,
         waiting,
         began: process.and_then(start_time),
@@ -93,7 +97,7 @@ pub(crate) fn find(
         other_binary,
         node_key,
         files,
-        held,
+        held: conflicts,
         outdated: context(paths, "check its active settings and keys", outdated)?,
         other_user,
         would_log_in_memory: !log && is_log_in_memory(paths),
@@ -108,7 +112,7 @@ fn other_binary(paths: &NodePaths, wanted: &Digest) -> Option<OtherBinary> {
         return None;
     }
     // The clusters of a host share the installed binary, so it may be meant for another cluster.
-    // What counts is the one with which this node was last started.
+    // Prefer the binary with which this node was last started.
     if let Layout::System { cluster } = &paths.layout {
         let started = Path::new(system::SETTINGS).join(unit::program_name(cluster));
         if is_wanted(&started) {
@@ -161,8 +165,10 @@ pub(super) fn missing_addresses(paths: &NodePaths) -> Vec<String> {
 /// Returns the listen addresses in `settings`. Returns `None` for a pod, which gets its address
 /// from Kubernetes.
 fn listens_on(paths: &NodePaths, settings: Option<&[u8]>) -> Option<Vec<String>> {
-    let settings = settings.filter(|_| paths.layout != Layout::Image)?;
-    Some(Loaded::parse(settings, &Environment::default()).ok()?.settings.listen)
+    if paths.layout == Layout::Image {
+        return None;
+    }
+    Some(Loaded::parse(settings?, &Environment::default()).ok()?.settings.listen)
 }
 
 /// Replaces a permission error with the default value if the node runs as another user, whose files

@@ -63,18 +63,21 @@ fn sidecar_of_this_binary() -> Option<InstalledCluster> {
     is_deployed.then(|| InstalledCluster { name, sockets: vec![directory.join(sidecar::SOCKET)] })
 }
 
+/// Returns the clusters of the system-wide nodes. The arguments are the directories that hold the
+/// nodes' data directories, public sockets and settings.
 fn system_wide(state: &Path, public: &Path, settings: &Path) -> Vec<InstalledCluster> {
     let public_socket = |cluster: &str| public.join(cluster).join(SOCKET_NAME);
     let mut clusters = in_data_directories(state);
     for cluster in &mut clusters {
-        // If there is no public socket, keep the private path, so that connecting reports the
-        // permission error.
+        // Use the public socket if this user cannot access the private socket. If there is no
+        // public socket, keep the private path, so that connecting reports the permission error.
         if cluster.sockets[0].try_exists().is_err() && public.join(&cluster.name).is_dir() {
             cluster.sockets = vec![public_socket(&cluster.name)];
         }
     }
-    // A node may have a custom data directory. Its public directory is missing between a boot and
-    // its start, but the record of its last start is always there.
+
+    // Also find the nodes that have a custom data directory. Such a node's directory in `public` is
+    // missing from a reboot until the node starts, but its `CLUSTER.started` file always exists.
     let mut others = entries(settings);
     others.retain(|path| path.extension() == Some(OsStr::new(names::STARTED)));
     others.iter_mut().for_each(|path| _ = path.set_extension(""));

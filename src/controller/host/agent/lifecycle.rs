@@ -43,7 +43,7 @@ pub(crate) fn start(paths: &NodePaths) -> Result<u32, HostError> {
     if let (Some(account), None) = (account, under_systemd(node)) {
         // Create the directory for the socket that the host's Unix users connect to. Ignore a
         // failure (such as a read-only `/run`), because the node also works without the socket.
-        let _only_for_accounts = system::open_to_accounts(cluster, account);
+        let _ = system::open_to_accounts(cluster, account);
     }
     let drop_in = unit::drop_in(cluster, &paths.directory, &paths.listen);
     service::start(node, drop_in.as_deref(), account)
@@ -68,15 +68,16 @@ fn must_use_its_directory(paths: &NodePaths) -> Result<(), HostError> {
 /// running.
 pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let identity = Service::Node(paths).identity();
-    let Some(pid) = identity.find().filter(|_| !started::awaits_deployment(paths)) else {
+    let Some(pid) = identity.find() else { return Ok(None) };
+    if started::awaits_deployment(paths) {
         return Ok(None);
-    };
+    }
     // The result is `Some(true)` once the process has a SIGHUP handler, `Some(false)` if it has
     // exited, and `None` while it runs without a handler.
     let ready = || {
-        let there = identity.is_process(pid);
-        let caught = process::catches_hangup(pid);
-        Ok::<_, !>((caught || !there).then_some(caught))
+        let is_running = identity.is_process(pid);
+        let has_handler = process::catches_hangup(pid);
+        Ok::<_, !>((has_handler || !is_running).then_some(has_handler))
     };
     match poll_until(HANGUP_TIMEOUT, HANGUP_POLL_INTERVAL, ready) {
         Ok(Some(true)) => {
@@ -109,6 +110,7 @@ pub(crate) fn remove(paths: &NodePaths) -> Result<Vec<PathBuf>, HostError> {
     }
     let removed = remove_known(paths.open(), &names::ALL);
     let left = context(paths, format!("remove {}", paths.directory.display()), removed)?;
+
     let Layout::System { cluster } = &paths.layout else { return Ok(left) };
     system::close_to_accounts(cluster);
     // Remove the settings file last, because its presence marks the cluster as installed on this

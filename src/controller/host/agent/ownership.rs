@@ -28,11 +28,10 @@ fn owner_of(directory: &Path) -> Option<Account> {
     if !rustix::process::geteuid().is_root() {
         return None;
     }
-    let owner = |path: &Path| fs::metadata(path).ok();
-    let found = owner(directory).filter(|found| found.uid() != 0)?;
-    let above = owner(directory.parent()?)?;
-    let account = Account { user: found.uid(), group: found.gid() };
-    (above.uid() == found.uid()).then_some(account)
+    let metadata = fs::metadata(directory).ok().filter(|metadata| metadata.uid() != 0)?;
+    let parent = fs::metadata(directory.parent()?).ok()?;
+    let account = Account { user: metadata.uid(), group: metadata.gid() };
+    (parent.uid() == metadata.uid()).then_some(account)
 }
 
 /// Returns the account under which to start the node when `paxos-ctl` runs as root. This is the
@@ -52,7 +51,7 @@ pub(crate) fn restore_owner(directory: &Path, names: &[&str]) {
     let Ok(folder) = Confined::open_own(directory) else { return };
     for name in names {
         // Ignore errors. If a later command cannot access the file, that command reports it.
-        let _left = chown_recursively(&folder, name, owner, DEPTH_MAX);
+        let _ = chown_recursively(&folder, name, owner, DEPTH_MAX);
     }
 }
 
@@ -65,19 +64,19 @@ fn chown_recursively(
     let user = Some(owner.user);
     let group = Some(owner.group);
     if let Ok(inner) = folder.folder(name) {
-        let held = inner.held_path();
-        if fs::metadata(&held)?.uid() == 0 {
-            chown(&held, user, group)?;
+        let open_path = inner.held_path();
+        if fs::metadata(&open_path)?.uid() == 0 {
+            chown(&open_path, user, group)?;
         }
         let names = if depth == 0 { Vec::new() } else { inner.names()? };
         for name in names.iter().filter_map(|name| name.to_str()) {
-            let _left = chown_recursively(&inner, name, owner, depth - 1);
+            let _ = chown_recursively(&inner, name, owner, depth - 1);
         }
         return Ok(());
     }
     let file = folder.file(name)?;
-    let found = file.metadata()?;
-    if found.uid() == 0 && found.nlink() == 1 { fchown(&file, user, group) } else { Ok(()) }
+    let metadata = file.metadata()?;
+    if metadata.uid() == 0 && metadata.nlink() == 1 { fchown(&file, user, group) } else { Ok(()) }
 }
 
 /// Returns the name of the user who runs `pid`, but only if this process lacks permission to signal
@@ -108,11 +107,12 @@ pub(crate) fn hint(service: Service<'_>) -> Option<String> {
         });
     }
     let directory = service.directory();
-    let seen = directory.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?)));
-    let (path, found) = seen?;
+    let nearest_existing =
+        directory.ancestors().find_map(|path| Some((path, fs::metadata(path).ok()?)));
+    let (path, metadata) = nearest_existing?;
     let directory = directory.display();
     let me = this_user();
-    Some(if found.uid() == rustix::process::geteuid().as_raw() {
+    Some(if metadata.uid() == rustix::process::geteuid().as_raw() {
         format!(
             "some files belong to another user, possibly after a run with sudo; restore their \
              ownership: sudo chown -R {me} {directory}"
@@ -122,7 +122,7 @@ pub(crate) fn hint(service: Service<'_>) -> Option<String> {
             "{} belongs to {}, but you are {me}; run paxos-ctl as that user, or take ownership: \
              sudo chown -R {me} {directory}",
             path.display(),
-            user_name(found.uid())
+            user_name(metadata.uid())
         )
     })
 }

@@ -42,8 +42,8 @@ pub(crate) fn port_conflicts(listen: &[String], node: &str) -> Vec<PortHolder> {
 pub(super) fn new_port_conflicts(listen: &[String], now: &[String], node: &str) -> Vec<PortHolder> {
     let port = |text: &String| text.rsplit_once(':').map(|(_, port)| port.to_owned());
     // Skip the node's current ports, which the node itself holds.
-    let other_ports = listen.iter().filter(|it| now.iter().all(|old| port(old) != port(it)));
-    port_conflicts(&other_ports.cloned().collect::<Vec<_>>(), node)
+    let on_new_ports = listen.iter().filter(|it| now.iter().all(|old| port(old) != port(it)));
+    port_conflicts(&on_new_ports.cloned().collect::<Vec<_>>(), node)
 }
 
 /// Returns the addresses in `listen` that are not assigned to this machine. The node's current
@@ -74,13 +74,13 @@ fn address_of(text: &str) -> Option<SocketAddr> {
 /// the user who owns the socket, and searches that user's processes for a node named `node`.
 fn guess_listener(port: u16, node: &str) -> Option<(u32, String)> {
     let users: Vec<u32> = listening(port).into_iter().map(|(_, user)| user).collect();
-    let is_it = |pid: &u32| {
+    let is_the_node = |pid: &u32| {
         process::user_of(*pid).is_some_and(|user| users.contains(&user))
             && process::settings_of(*pid).is_some_and(|settings| {
                 cluster_and_node(&settings).is_some_and(|(_, name)| name == node)
             })
     };
-    let pid = process::pids()?.find(is_it)?;
+    let pid = process::pids()?.find(is_the_node)?;
     Some((pid, process::name_of(pid)))
 }
 
@@ -100,12 +100,13 @@ fn node_of(pid: u32) -> Option<OtherNode> {
 /// descriptors can be read.
 fn listener(address: SocketAddr) -> Option<(u32, String)> {
     let inodes = listening(address.port());
-    let wanted: Vec<PathBuf> =
+    let socket_links: Vec<PathBuf> =
         inodes.iter().map(|(inode, _)| PathBuf::from(format!("socket:[{inode}]"))).collect();
     for pid in process::pids()? {
         let Ok(files) = fs::read_dir(format!("/proc/{pid}/fd")) else { continue };
-        let holds = |link: io::Result<PathBuf>| link.is_ok_and(|link| wanted.contains(&link));
-        if files.flatten().any(|file| holds(fs::read_link(file.path()))) {
+        let is_listening_socket =
+            |link: io::Result<PathBuf>| link.is_ok_and(|link| socket_links.contains(&link));
+        if files.flatten().any(|file| is_listening_socket(fs::read_link(file.path()))) {
             return Some((pid, process::name_of(pid)));
         }
     }

@@ -62,13 +62,15 @@ pub(crate) fn start(
 /// Stops or kills the service's process and waits for it to exit.
 pub(crate) fn halt(service: Service<'_>, how: Halt) -> Result<Halted, HostError> {
     let identity = service.identity();
-    let (found, signal, limit) = match how {
+    let (running, signal, limit) = match how {
         Halt::Gently => (identity.find(), Signal::TERM, STOP_LIMIT),
         // Simulate a crash: kill only the service, so that its supervisor restarts it.
         Halt::AtOnce => (identity.find_beneath(), Signal::KILL, KILL_TIMEOUT),
     };
-    // If systemd is stopping the service, this process need not send a signal itself. A unit may be
-    // active without a process, and a process that was started without systemd has no active unit.
+
+    // If systemd is stopping the service, this process need not send a signal itself. The unit and
+    // the process are checked separately: a unit may be active without a process, and a process
+    // that was started without systemd has no active unit.
     let is_stopping = match (how, under_systemd(service)) {
         (Halt::Gently, Some((systemd, unit)))
             if context(service, "stop it", systemd.is_ours(&unit))? =>
@@ -77,7 +79,7 @@ pub(crate) fn halt(service: Service<'_>, how: Halt) -> Result<Halted, HostError>
         }
         _ => false,
     };
-    let Some(pid) = found else {
+    let Some(pid) = running else {
         return match service.open() {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 context(service, "check whether it is running", Err(error))
@@ -85,6 +87,7 @@ pub(crate) fn halt(service: Service<'_>, how: Halt) -> Result<Halted, HostError>
             _ => Ok(Halted::WasNotRunning),
         };
     };
+
     if !is_stopping {
         let what = format!("signal process {pid}");
         if let Some(user) = ownership::other_user(pid) {

@@ -79,8 +79,8 @@ impl Identity {
     /// The supervisor passes the check in `is_process`, because it runs the same executable and its
     /// command line includes the node's arguments.
     pub fn find_beneath(&self) -> Option<u32> {
-        let mut beneath = pids()?.filter(|pid| self.is_process(*pid) && is_supervised(*pid));
-        beneath.next().or_else(|| self.find())
+        let mut supervised = pids()?.filter(|pid| self.is_process(*pid) && is_supervised(*pid));
+        supervised.next().or_else(|| self.find())
     }
 
     /// Kills every matching process, supervisors first, regardless of the pid file. Returns whether
@@ -129,10 +129,12 @@ impl Identity {
     }
 
     fn is_program(&self, path: &[u8]) -> bool {
-        let ours = fs::canonicalize(&self.executable).unwrap_or_else(|_| self.executable.clone());
-        let version = self.any_version && system::is_version(Path::new(OsStr::from_bytes(path)));
-        let names = [ours.as_os_str().as_bytes(), self.executable.as_os_str().as_bytes()];
-        version || names.contains(&path)
+        let resolved =
+            fs::canonicalize(&self.executable).unwrap_or_else(|_| self.executable.clone());
+        let is_installed_version =
+            self.any_version && system::is_version(Path::new(OsStr::from_bytes(path)));
+        let names = [resolved.as_os_str().as_bytes(), self.executable.as_os_str().as_bytes()];
+        is_installed_version || names.contains(&path)
     }
 
     /// Returns whether one of the NUL-separated arguments in `args` is a path to the node's
@@ -290,8 +292,9 @@ pub(crate) fn name_of(pid: u32) -> String {
 pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
     let args = command_line(pid).ok()?;
     let args: Vec<&[u8]> = args.split(|byte| *byte == 0).collect();
-    let mut ends = args.windows(3).filter(|part| part[..2] == [&b"node"[..], b"--config"]);
-    ends.next().map(|part| PathBuf::from(OsStr::from_bytes(part[2])))
+    // Look for the three arguments `node --config PATH`.
+    let mut matches = args.windows(3).filter(|part| part[..2] == [&b"node"[..], b"--config"]);
+    matches.next().map(|part| PathBuf::from(OsStr::from_bytes(part[2])))
 }
 
 /// Returns the UID that a process runs as.

@@ -52,6 +52,13 @@ const GREETING: &str = "paxos-landing 1";
 /// * exclamation marks, which some shells expand;
 /// * newlines, which end an argument in csh. [`script`] therefore joins the lines.
 ///
+/// After its greeting, the script executes these commands:
+///
+/// * `look` reports whether a data directory and its write-ahead log exist.
+/// * `clusters` lists the system-wide installations.
+/// * `put` uploads an executable, and `get` downloads one.
+/// * `run` replaces the script with the agent.
+///
 /// The script prints a newline before `GREETING`, because the login shell may have printed an
 /// unterminated line.
 ///
@@ -60,7 +67,7 @@ const GREETING: &str = "paxos-landing 1";
 ///
 /// With `log_input` in sudoers, `sudo` reads its standard input even if the command does not, and
 /// leaves it non-blocking. So only the agent, which replaces the script, may share the script's
-/// input. `run` gives every other command an empty one.
+/// input. The shell function `run` gives every other command an empty input.
 const SCRIPT: &str = r#"
 become=$1; umask "$2"; shift 2;
 say() { printf "%s\n" "$*"; };
@@ -191,7 +198,7 @@ impl Bootstrap {
         let command = command_line(login.becomes_root, private, candidates);
         let (mut ssh, deadline) = RemoteProcess::over_ssh(login, &command, GREETING_TIMEOUT)?;
         // The last line that the login shell printed, for use in an error message.
-        let mut before = String::new();
+        let mut last_shell_line = String::new();
         let mut greet = || -> io::Result<(Machine, String, String)> {
             let mut line = || ssh.output.read_line(deadline);
             // Skip anything that the login shell printed before the script started.
@@ -199,7 +206,7 @@ impl Bootstrap {
                 match line()? {
                     line if line == GREETING => break,
                     line if line.trim().is_empty() => {}
-                    line => before = line,
+                    line => last_shell_line = line,
                 }
             }
             let system = line()?;
@@ -209,22 +216,24 @@ impl Bootstrap {
             Ok((machine, line()?, line()?))
         };
         let greeted = greet();
-        // `fault` is the error from `sudo`, and `found` is the first candidate that exists. Either
-        // may be empty.
-        let (machine, fault, found) = greeted.map_err(|error| {
+        // `found` is the first candidate that exists. Both it and `sudo_error` may be empty.
+        let (machine, sudo_error, found) = greeted.map_err(|error| {
             let explained = ssh.explain(&error);
             match ssh.exit_reason() {
                 SshExit::Throttled => LoginError::Throttled(explained),
-                SshExit::Silent if !before.is_empty() && error.kind() != ErrorKind::TimedOut => {
-                    ConnectError::of_login_shell(&before).into()
+                SshExit::Silent
+                    if !last_shell_line.is_empty() && error.kind() != ErrorKind::TimedOut =>
+                {
+                    ConnectError::of_login_shell(&last_shell_line).into()
                 }
                 _ => explained.into(),
             }
         })?;
         ssh.responded = true;
+
         let user = &machine.user;
-        if !fault.is_empty() {
-            let reason = format!("{user} cannot become root: {}", fault.trim());
+        if !sudo_error.is_empty() {
+            let reason = format!("{user} cannot become root: {}", sudo_error.trim());
             let hint = format!(
                 "let {user} use sudo without a password on that host, or log in as a user who can"
             );
@@ -254,6 +263,7 @@ impl Bootstrap {
     /// Fails if the connection is lost or the directory is inaccessible.
     pub fn look(&mut self, directory: &Path) -> Result<HostState, ConnectError> {
         let response = self.request(&format!("look - - {}", directory.display()))?;
+        // The usual response is `HAS_DIRECTORY HAS_LOG FILE_SYSTEM`, such as `yes no tmpfs`.
         let (directory, log) = response.split_once(' ').unwrap_or_default();
         // In the response `closed PATH`, the second word is the directory that denies access.
         if directory == "closed" {
@@ -295,11 +305,11 @@ impl Bootstrap {
         path: &Path,
         sent: impl Fn(u64, u64),
     ) -> Result<(), ConnectError> {
-        let here = |error: io::Error| unreadable(source, &error);
-        let mut file = File::open(source).map_err(here)?;
-        let size = file.metadata().map_err(here)?.len();
+        let read_error = |error: io::Error| unreadable(source, &error);
+        let mut file = File::open(source).map_err(read_error)?;
+        let size = file.metadata().map_err(read_error)?.len();
         let mut header = [0; ELF_HEADER_BYTES];
-        file.read_exact(&mut header).and_then(|()| file.rewind()).map_err(here)?;
+        file.read_exact(&mut header).and_then(|()| file.rewind()).map_err(read_error)?;
         let architecture = &self.machine.architecture;
         if let Some(mismatch) = arch_mismatch(&header, architecture) {
             let reason = format!("{} {mismatch}", source.display());
@@ -310,18 +320,19 @@ impl Bootstrap {
             );
             return Err(ConnectError::new(reason, hint));
         }
-        if self.request(&format!("put {size} {} {}", hex::encode(digest), path.display()))?
-            == "have"
-        {
+
+        let command = format!("put {size} {} {}", hex::encode(digest), path.display());
+        if self.request(&command)? == "have" {
             return Ok(());
         }
+
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let _watchdog = self.ssh.kill_after(TRANSFER_TIMEOUT);
         let mut buffer = vec![0; CHUNK_BYTES];
         let mut left = size;
         while left > 0 {
             let chunk = CHUNK_BYTES.min(usize::try_from(left).unwrap_or(CHUNK_BYTES));
-            file.read_exact(&mut buffer[..chunk]).map_err(here)?;
+            file.read_exact(&mut buffer[..chunk]).map_err(read_error)?;
             if self.ssh.send(&buffer[..chunk]).is_err() {
                 // The host has stopped reading. Its response, which is read below, gives the
                 // reason.
@@ -330,6 +341,7 @@ impl Bootstrap {
             left -= chunk as u64;
             sent(size - left, size);
         }
+
         let response = self.ssh.output.read_line(deadline);
         match response.map_err(|error| self.ssh.explain(&error))?.as_str() {
             "ok" => Ok(()),
@@ -360,14 +372,14 @@ impl Bootstrap {
         let path = self.found.take().ok_or_else(|| failed("no binary is installed".to_owned()))?;
         let sum = self.request(&format!("get {FETCHED_BYTES_MAX} - {}", path.display()))?;
         let _watchdog = self.ssh.kill_after(TRANSFER_TIMEOUT);
-        let here = |error| failed(format!("cannot write {}: {error}", to.display()));
-        let mut file = File::create(to).map_err(here)?;
+        let write_error = |error| failed(format!("cannot write {}: {error}", to.display()));
+        let mut file = File::create(to).map_err(write_error)?;
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
         let copied = self.ssh.output.copy_to(&mut file, FETCHED_BYTES_MAX, deadline);
         copied.map_err(|error| {
             failed(format!("the transfer of {} failed: {error}", path.display()))
         })?;
-        if hex::encode(sha256(to).map_err(here)?) != sum {
+        if hex::encode(sha256(to).map_err(write_error)?) != sum {
             let text = self.ssh.last_error_line();
             return Err(failed(format!(
                 "the copy of {} is incomplete or corrupt: {text}",

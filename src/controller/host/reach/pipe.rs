@@ -69,7 +69,8 @@ impl TimedReader {
         let left = deadline.saturating_duration_since(Instant::now());
         match self.chunks.recv_timeout(left) {
             Ok(chunk) => {
-                (self.rest, self.at) = (chunk, 0);
+                self.rest = chunk;
+                self.at = 0;
                 Ok(())
             }
             Err(RecvTimeoutError::Timeout) => Err(io::ErrorKind::TimedOut.into()),
@@ -81,10 +82,10 @@ impl TimedReader {
         let mut done = 0;
         while done < into.len() {
             self.fill(deadline)?;
-            let chunk = (self.rest.len() - self.at).min(into.len() - done);
-            into[done..done + chunk].copy_from_slice(&self.rest[self.at..self.at + chunk]);
-            self.at += chunk;
-            done += chunk;
+            let length = (self.rest.len() - self.at).min(into.len() - done);
+            into[done..done + length].copy_from_slice(&self.rest[self.at..self.at + length]);
+            self.at += length;
+            done += length;
         }
         Ok(())
     }
@@ -155,11 +156,12 @@ pub(crate) struct StderrCollector {
 
 impl StderrCollector {
     pub(crate) fn new(mut from: impl Read + Send + 'static) -> StderrCollector {
-        let (until_the_end, end) = sync_channel::<()>(0);
+        let (end_sender, end) = sync_channel::<()>(0);
         let stderr = StderrCollector { text: Arc::default(), end };
         let text = Arc::clone(&stderr.text);
         std::thread::spawn(move || {
-            let _dropped_last = until_the_end;
+            // Dropping the sender when the thread exits disconnects `end`.
+            let _end_sender = end_sender;
             let mut buffer = [0; 4096];
             while let Ok(read @ 1..) = from.read(&mut buffer) {
                 let mut text = text.lock().expect("the lock is not poisoned");

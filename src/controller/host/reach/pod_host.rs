@@ -120,9 +120,9 @@ impl PodHost {
             let hint = format!("see why: {}", self.pod.to_command("describe pod"));
             HostError::new(paths, what, reason, hint)
         };
-        // `last` describes the latest observation, for the error message. `unchanged_since` is the
-        // time since which the container has been reachable without a new node.
+        // The latest observation, for the error message.
         let mut last = String::new();
+        // The time since which the container has been reachable without a new node.
         let mut unchanged_since = None;
         let poll = || -> Result<Option<u32>, HostError> {
             check_stop_signal(STOP_GRACE).map_err(|stopped| failed(&stopped.message))?;
@@ -131,7 +131,8 @@ impl PodHost {
                 Ok(found) => found,
                 // The container is stopping or has not started yet.
                 Err(error) => {
-                    (last, unchanged_since) = (error.reason, None);
+                    last = error.reason;
+                    unchanged_since = None;
                     return Ok(None);
                 }
             };

@@ -52,7 +52,7 @@ pub struct RemoteHost {
     holders: Mutex<BTreeMap<PathBuf, (NodePaths, LockOwner)>>,
     /// The time and error of the last connection attempt, if it failed.
     failed: Mutex<Option<(Instant, ConnectError)>>,
-    /// The executables of the nodes that calls were about. Any of them can run the host's agent.
+    /// The executables of all nodes that earlier calls addressed. Any of them can run as the agent.
     executables: Mutex<BTreeSet<PathBuf>>,
 }
 
@@ -124,8 +124,15 @@ impl Host for RemoteHost {
 impl RemoteHost {
     /// Creates the host. It does not connect until the first call.
     pub(crate) fn new(target: Destination, watched: Watched) -> RemoteHost {
-        let (session, sidecar, holders, failed, executables) = Default::default();
-        RemoteHost { target, watched, session, sidecar, holders, failed, executables }
+        RemoteHost {
+            target,
+            watched,
+            session: Mutex::default(),
+            sidecar: Mutex::default(),
+            holders: Mutex::default(),
+            failed: Mutex::default(),
+            executables: Mutex::default(),
+        }
     }
 
     /// Makes the next call connect, even if the last attempt has just failed.
@@ -149,6 +156,7 @@ impl RemoteHost {
             return Err(error.clone());
         }
         let mut agents = Vec::from_iter(self.executables().iter().cloned());
+        // Try the service's own executable first.
         agents.sort_by_key(|executable| *executable != service.executable());
         let connected = Session::open(&self.target, service, &agents);
         *failed = connected.as_ref().err().map(|error| (Instant::now(), error.clone()));
@@ -163,8 +171,8 @@ impl RemoteHost {
         what: &str,
     ) -> Result<MutexGuard<'_, Option<Session>>, HostError> {
         let mut session = self.session();
-        // Only an agent can see processes. If the host has none so far, because the previous calls
-        // were about a directory without a binary, this call's directory may have one.
+        // Only an agent can see processes. The session may be a mere shell because the earlier
+        // calls addressed nodes without a binary. This node may have a binary, so reconnect.
         let is_new = self.executables().insert(service.executable());
         if is_new && matches!(*session, Some(Session::Shell(_))) {
             *session = None;
@@ -190,23 +198,24 @@ impl RemoteHost {
         work: impl FnOnce(&mut Option<Session>) -> Result<T, HostError>,
     ) -> Result<T, HostError> {
         let executable = sidecar.executable();
-        let mut kept = self.sidecar.lock().expect("the lock is not poisoned");
-        let own = kept.take().filter(|(program, _)| *program == executable);
-        let mut session = Some(match own {
+        let mut cached = self.sidecar.lock().expect("the lock is not poisoned");
+        let reusable = cached.take().filter(|(program, _)| *program == executable);
+        let mut session = Some(match reusable {
             Some((_, session)) => session,
             None => Session::open(&self.target, sidecar, std::slice::from_ref(&executable))
                 .map_err(|error| error.on_host(sidecar, "reach its host"))?,
         });
         let result = work(&mut session)?;
-        *kept = session.map(|session| (executable, session));
+        *cached = session.map(|session| (executable, session));
         Ok(result)
     }
 
-    fn sidecar_request(&self, about: &SidecarCall, call: &Call) -> Result<Answer, HostError> {
+    fn sidecar_request(&self, request: &SidecarCall, call: &Call) -> Result<Answer, HostError> {
         let (sidecar, what) = call.subject();
         self.with_sidecar(sidecar, |session| {
             let architecture = session.as_ref().and_then(Session::architecture).map(str::to_owned);
-            let found = match (Session::request(session, call)?, session.as_mut(), &about.action) {
+            let found = match (Session::request(session, call)?, session.as_mut(), &request.action)
+            {
                 (Some(Answer::Sidecar(found)), ..) => Ok(*found),
                 // The agent refused the call.
                 (Some(response), ..) => {
@@ -215,7 +224,7 @@ impl RemoteHost {
                 }
                 // There is no agent. If the sidecar's directory exists, its binary is missing.
                 (None, Some(Session::Shell(shell)), Task::Look(_) | Task::Remove) => {
-                    let inspected = shell.look(&about.paths.settings_directory());
+                    let inspected = shell.look(&request.paths.settings_directory());
                     inspected.and_then(|it| {
                         let installed_clusters = shell.installed_clusters()?;
                         let lacks_program = it.directory;
@@ -227,11 +236,11 @@ impl RemoteHost {
             // Close this session now, unless another sidecar task follows immediately. OpenSSH may
             // multiplex newer sessions to this host over this session's connection. Closing the
             // session later would therefore break them.
-            let is_followed = matches!(
-                about.action,
+            let has_next_task = matches!(
+                request.action,
                 Task::Prepare { .. } | Task::Install { reload: false, .. } | Task::Log(_)
             );
-            if !is_followed || found.is_err() {
+            if !has_next_task || found.is_err() {
                 *session = None;
             }
             let found = found.map_err(|error| error.on_host(sidecar, what))?;
@@ -248,8 +257,8 @@ impl RemoteHost {
         what: &str,
     ) -> Result<(), HostError> {
         let held: Vec<(NodePaths, LockOwner)> = self.holders().values().cloned().collect();
-        for (at, holder) in held {
-            match Session::request(session, &Call::Acquire(at.clone(), holder.clone()))? {
+        for (paths, holder) in held {
+            match Session::request(session, &Call::Acquire(paths.clone(), holder.clone()))? {
                 Some(Answer::Held(Some(busy))) => {
                     *session = None;
                     let reason = format!("lost the lock on this host to {}", busy.who);
@@ -257,7 +266,7 @@ impl RemoteHost {
                     let hint = ctl_hint!("{audit}, then continue: {}", "resume");
                     return Err(HostError::new(service, what, reason, hint));
                 }
-                Some(Answer::Held(None)) => self.record_lock(&at, &holder, true),
+                Some(Answer::Held(None)) => self.record_lock(&paths, &holder, true),
                 Some(response) => return Err(unexpected(&service.name(), what, &response)),
                 None => {}
             }
@@ -274,13 +283,14 @@ impl RemoteHost {
     fn record_lock(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
         // Clear `force`, so that reconnecting never takes the lock from another controller.
         let comes_again = holder.comes_again || was_held;
-        let own = LockOwner { force: false, comes_again, ..holder.clone() };
-        self.holders().insert(paths.directory.clone(), (paths.clone(), own));
+        let recorded = LockOwner { force: false, comes_again, ..holder.clone() };
+        self.holders().insert(paths.directory.clone(), (paths.clone(), recorded));
     }
 
     fn acquire(&self, paths: &NodePaths, holder: &LockOwner) -> Result<Answer, HostError> {
         let before = self.holders().remove(&paths.directory);
-        let comes_again = before.is_some_and(|(_, own)| own.run == holder.run && own.comes_again);
+        let comes_again =
+            before.is_some_and(|(_, recorded)| recorded.run == holder.run && recorded.comes_again);
         let requester = LockOwner { comes_again, ..holder.clone() };
         let response = self.request(&Call::Acquire(paths.clone(), requester.clone()))?;
         // `Held(None)` means that the lock was acquired. `None` means that there is no agent yet,
@@ -319,7 +329,7 @@ impl RemoteHost {
         let (service, what) = call.subject();
         // The response for a host without a node. It is correct only if the data directory is
         // missing too, which is checked below.
-        let none = match call {
+        let no_node_response = match call {
             Call::Find { files, .. } => {
                 let mut found = Self::inspect_by_shell(session, service)?;
                 found.files = files.iter().map(|name| Self::read_by_shell(session, name)).collect();
@@ -343,7 +353,7 @@ impl RemoteHost {
             let hint = "deploy again to reinstall the binary, then retry this command";
             return Err(HostError::new(service, what, reason, hint));
         }
-        Ok(none)
+        Ok(no_node_response)
     }
 
     /// Reads a file of a host without an agent. Only the list of installed clusters exists there.

@@ -95,6 +95,7 @@ impl RemoteProcess {
         )
     }
 
+    /// Wraps the result of spawning `program`. `hint` is the advice to give if spawning has failed.
     fn of(
         target: Destination,
         child: io::Result<Child>,
@@ -129,17 +130,17 @@ impl RemoteProcess {
     /// the watchdog. Killing the process is the only way to interrupt a write to a host that has
     /// stopped reading.
     pub(super) fn kill_after(&self, limit: Duration) -> SyncSender<()> {
-        let (kept, dropped) = sync_channel::<()>(0);
-        let number = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
+        let (cancel, cancelled) = sync_channel::<()>(0);
+        let child_pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
         std::thread::spawn(move || {
             if let (Err(RecvTimeoutError::Timeout), Some(pid)) =
-                (dropped.recv_timeout(limit), number)
+                (cancelled.recv_timeout(limit), child_pid)
             {
                 // The caller has not reaped the process yet, so its pid cannot have been reused.
                 let _ended_already = kill_process(pid, Signal::KILL);
             }
         });
-        kept
+        cancel
     }
 
     pub(crate) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {

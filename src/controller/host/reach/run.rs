@@ -116,20 +116,19 @@ fn capture(command: &mut Command) -> io::Result<CommandOutput> {
     let output = child.stdout.take();
     let errors = child.stderr.take();
     // This channel carries no messages. It disconnects when the thread below finishes.
-    let (until_the_end, ended) = sync_channel::<()>(0);
+    let (end_sender, ended) = sync_channel::<()>(0);
     let kept_errors = Arc::new(Mutex::new(Vec::new()));
-    let into = Arc::clone(&kept_errors);
-    let from = errors;
+    let errors_buffer = Arc::clone(&kept_errors);
     std::thread::spawn(move || {
-        let _dropped_last = until_the_end;
-        keep(from, &into);
+        let _end_sender = end_sender;
+        keep(errors, &errors_buffer);
     });
     let kept_output = Mutex::new(Vec::new());
     keep(output, &kept_output);
     let exit = child.wait()?.code();
     // Wait only briefly for the end of standard error. With a jump host, `ssh` starts a second
     // `ssh` process, which may keep running and hold the pipe open.
-    let _ended_or_too_late = ended.recv_timeout(STDERR_DRAIN_TIMEOUT);
+    let _ = ended.recv_timeout(STDERR_DRAIN_TIMEOUT);
     let stderr = std::mem::take(&mut *locked(&kept_errors));
     let stdout = std::mem::take(&mut *locked(&kept_output));
     Ok(CommandOutput { exit, stdout, stderr })
@@ -144,7 +143,7 @@ fn locked(kept: &Mutex<Vec<u8>>) -> MutexGuard<'_, Vec<u8>> {
 /// still worth showing.
 fn keep(from: Option<impl Read>, into: &Mutex<Vec<u8>>) {
     let Some(from) = from else { return };
-    let _broken = each_chunk(from, |chunk| {
+    let _ = each_chunk(from, |chunk| {
         let mut kept = locked(into);
         let space = KEPT_BYTES_MAX.saturating_sub(kept.len());
         kept.write_all(&chunk[..chunk.len().min(space)])

@@ -48,6 +48,7 @@ pub(crate) fn execute(
             let copies = context(paths, "copy its files", copies)?;
             let certificate = files.get(CERTIFICATE);
             let expected = Expected {
+                // Expect one more reload if a file has changed.
                 reloads: before.map(|before| before.reloads + u64::from(changed)),
                 certificate: certificate.and_then(|it| Certificate::from_openssh(it.trim()).ok()),
                 tls_checksums: if *refresh { copies::checksums(paths) } else { Vec::new() },
@@ -108,39 +109,40 @@ fn public_key(paths: &SidecarPaths) -> io::Result<Option<String>> {
 fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarState> {
     let pid = Service::Sidecar(paths).pid();
     let report = pid.and_then(|_| Report::of(paths));
-    let mut found =
+    let mut state =
         SidecarState { pid, report, key: public_key(paths)?, ..lifecycle::read_settings(paths)? };
-    found.supports_stop = true;
-    found.supports_log = true;
-    found.installed_clusters = installed::clusters().into_iter().map(|it| it.name).collect();
+    state.supports_stop = true;
+    state.supports_log = true;
+    state.installed_clusters = installed::clusters().into_iter().map(|it| it.name).collect();
     let recorded = copies::recorded(paths)?;
-    found.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;
-    found.ca_warnings = client_cas::inspect(&found);
+    state.copies = copies::compare(paths, setup.map_or(&recorded, |setup| &setup.copies), false)?;
+    state.ca_warnings = client_cas::inspect(&state);
 
     let read = |name| unless_missing(fs::read_to_string(paths.file(name)));
     for name in SENT {
-        found.files.extend(read(name)?.map(|text| (name.to_owned(), text)));
+        state.files.extend(read(name)?.map(|text| (name.to_owned(), text)));
     }
-    found.users = read(copies::USERS)?;
-    found.sources = Some(recorded.clone());
-    let Some(setup) = setup else { return Ok(found) };
+    state.users = read(copies::USERS)?;
+    state.sources = Some(recorded.clone());
+
+    let Some(setup) = setup else { return Ok(state) };
     // Compare `setup` with the configuration on disk. A running sidecar has that same
     // configuration, because its settings are replaced only while it is stopped.
-    let has_setup = (found.settings.as_ref(), &found.users)
-        == (Some(&setup.settings), &setup.users)
-        && found.group() == setup.group.as_deref()
+    let has_setup = state.settings.as_ref() == Some(&setup.settings)
+        && state.users == setup.users
+        && state.group() == setup.group.as_deref()
         && recorded == setup.copies
-        && found.copies.iter().all(|copy| !copy.differs && copy.fault.is_none())
+        && state.copies.iter().all(|copy| !copy.differs && copy.fault.is_none())
         && (!setup.needs_token || paths.file(paths::TOKEN).try_exists()?)
         && lifecycle::has_unit(paths, setup)?;
     if let Some(digest) = unless_missing(sha256(&paths.program()))? {
-        found.program = Some(hex::encode(digest));
-        found.binary = describe(&paths.program());
+        state.program = Some(hex::encode(digest));
+        state.binary = describe(&paths.program());
         // The process may have exited since it was found.
         let runs = unless_missing(compare(&paths.program(), pid, &digest))?;
-        found.is_current = has_setup && runs == Some(FileState::Same);
+        state.is_current = has_setup && runs == Some(FileState::Same);
     }
-    Ok(found)
+    Ok(state)
 }
 
 /// Creates the sidecar's account, directories, `owner` file and key, and returns the public key.
@@ -175,9 +177,9 @@ fn install(paths: &SidecarPaths, files: &Files) -> io::Result<bool> {
         return Ok(false);
     }
     let directory = Confined::open_own(&paths.settings_directory())?;
-    files
-        .get(copies::USERS)
-        .map_or(Ok(()), |it| copies::write(paths, copies::USERS, it.as_ref()))?;
+    if let Some(users) = files.get(copies::USERS) {
+        copies::write(paths, copies::USERS, users.as_bytes())?;
+    }
     let mut changed = false;
     for (name, text) in SENT.iter().filter_map(|name| Some((name, files.get(*name)?))) {
         if directory.read_optional(name)?.as_deref() != Some(text.as_bytes()) {
@@ -212,7 +214,7 @@ impl Expected {
             return has_certificates.then(|| why.to_owned());
         };
         if report.refuses_keys
-            || Some(report.reloads) < self.reloads
+            || self.reloads.is_some_and(|expected| report.reloads < expected)
             || self.certificate.as_ref().is_some_and(|certificate| !report.uses(certificate))
         {
             return Some("it has received new keys, but still uses the old ones".to_owned());

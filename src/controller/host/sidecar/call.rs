@@ -166,7 +166,9 @@ impl SidecarState {
     /// `name`.
     pub(crate) fn fault(&self, name: &str) -> Option<Failure> {
         let faults = BTreeSet::from_iter(self.copies.iter().filter_map(|it| it.fault.as_deref()));
-        faults.first()?;
+        if faults.is_empty() {
+            return None;
+        }
         let message = format!("sidecar {name}: {}", Vec::from_iter(faults).join("; "));
         let hint = format!("correct that on {name} or in the inventory, and repeat the command");
         Some(Failure::new(Code::Internal, message, hint))

@@ -88,16 +88,16 @@ pub(super) fn read(paths: &SidecarPaths, originals: &Originals) -> Contents {
             },
         }
     };
-    let mut all: Contents =
+    let mut contents: Contents =
         originals.iter().map(|(name, path)| (name.clone(), checked(name, path))).collect();
     // The certificate and its key work only as a pair, so an error in either invalidates both.
-    if let Some((cert, key)) = all.get(CERT).zip(all.get(CERT_KEY))
+    if let Some((cert, key)) = contents.get(CERT).zip(contents.get(CERT_KEY))
         && let Err(why) =
             cert.as_ref().map_err(Clone::clone).and_then(|it| tls::identity(it, key.as_ref()?))
     {
-        all.extend([CERT, CERT_KEY].map(|name| (name.to_owned(), Err(why.clone()))));
+        contents.extend([CERT, CERT_KEY].map(|name| (name.to_owned(), Err(why.clone()))));
     }
-    all
+    contents
 }
 
 /// Compares each copy with its source. If `refresh` is true, also updates each outdated copy whose
@@ -125,8 +125,8 @@ pub(super) fn compare(
 
 /// Returns the name and checksum of each installed certificate file and revocation list.
 pub(super) fn checksums(paths: &SidecarPaths) -> Vec<(&'static str, i64)> {
-    let of = |name| Some((name, checksum(&Pem::read(&paths.file(name)).ok()?)));
-    [CERT, CLIENT_CA, CLIENT_CRL].into_iter().filter_map(of).collect()
+    let with_checksum = |name| Some((name, checksum(&Pem::read(&paths.file(name)).ok()?)));
+    [CERT, CLIENT_CA, CLIENT_CRL].into_iter().filter_map(with_checksum).collect()
 }
 
 /// Writes a private file with the same owner as the sidecar's SSH key.
@@ -138,11 +138,17 @@ pub(super) fn write(paths: &SidecarPaths, name: &str, bytes: &[u8]) -> io::Resul
 
 /// Replaces all copies and the list of etcd users. The sidecar must be stopped.
 pub(super) fn replace(paths: &SidecarPaths, setup: &Setup, contents: &Contents) -> io::Result<()> {
-    names().try_for_each(|name| unless_missing(fs::remove_file(paths.file(&name))).map(drop))?;
-    for (name, content) in contents {
-        content.iter().try_for_each(|file| write(paths, name, file.bytes()))?;
+    for name in names() {
+        unless_missing(fs::remove_file(paths.file(&name)))?;
     }
-    setup.users.iter().try_for_each(|text| write(paths, USERS, text.as_bytes()))?;
+    for (name, content) in contents {
+        if let Ok(file) = content {
+            write(paths, name, file.bytes())?;
+        }
+    }
+    if let Some(users) = &setup.users {
+        write(paths, USERS, users.as_bytes())?;
+    }
     if setup.copies.is_empty() {
         return Ok(());
     }

@@ -76,23 +76,27 @@ pub(super) struct Access {
 impl Checker {
     pub(super) fn access(&mut self, host: &Host, cluster: &str) -> Access {
         let plugin = self.plugin(host);
-        let given = self.path(host, "paxos_data_dir", plugin == Plugin::Local);
+        let configured_dir = self.path(host, "paxos_data_dir", plugin == Plugin::Local);
         // A local node with a `paxos_address` does not use `ansible_host`.
-        let is_used = plugin != Plugin::Local || !host.variables.contains_key("paxos_address");
+        let uses_ansible_host =
+            plugin != Plugin::Local || !host.variables.contains_key("paxos_address");
         let name_count = if let Plugin::Ssh(name_count) = plugin { name_count } else { SSH_NAMES };
-        let address = is_used.then(|| self.host_address(host, name_count)).flatten();
+        let address = uses_ansible_host.then(|| self.host_address(host, name_count)).flatten();
         let connection = match plugin {
             Plugin::Local => Connection::Local,
             Plugin::Ssh(_) => Connection::Ssh(self.login(host, name_count, address.as_ref())),
             Plugin::Kubectl => Connection::Kubectl(self.pod(host, address.as_ref())),
         };
+
         let as_root = |login: &Login| login.becomes_root || login.user.as_deref() == Some("root");
-        let own = || self.state_home.join("paxos").join(cluster).join(&host.name);
+        let user_data_dir = || self.state_home.join("paxos").join(cluster).join(&host.name);
         let (default, layout) = match &connection {
-            Connection::Local => (own(), Layout::Own),
+            Connection::Local => (user_data_dir(), Layout::Own),
             // Install the node under the SSH user's account, instead of system-wide, if the
             // inventory sets a data directory and that user has no root access.
-            Connection::Ssh(login) if given.is_some() && !as_root(login) => (own(), Layout::Own),
+            Connection::Ssh(login) if configured_dir.is_some() && !as_root(login) => {
+                (user_data_dir(), Layout::Own)
+            }
             Connection::Ssh(_) => {
                 let layout = Layout::System { cluster: cluster.to_owned() };
                 (Path::new(system::STATE).join(cluster), layout)
@@ -100,19 +104,21 @@ impl Checker {
             Connection::Kubectl(_) => (pod::VOLUME.into(), Layout::Image),
         };
         let has_home = layout == Layout::Own;
-        if let Some((path, at)) =
-            given.as_ref().filter(|(path, _)| !has_home && path.starts_with("~"))
+        if !has_home
+            && let Some((path, at)) = &configured_dir
+            && path.starts_with("~")
         {
             let wanted = "an absolute path for a system-wide installation, because the node's \
                 account has no home directory";
             self.invalid(at.clone(), "paxos_data_dir", path.display().to_string(), wanted);
         }
-        let (data_dir, directory_at) = match given {
+        let (data_dir, directory_at) = match configured_dir {
             Some((path, at)) => (path, Some(at)),
             None => (default, None),
         };
+
         // For a pod, `ansible_host` is the pod's name and not a network address.
-        let address = address.filter(|_| plugin != Plugin::Kubectl);
+        let address = if plugin == Plugin::Kubectl { None } else { address };
         Access { connection, layout, data_dir, directory_at, address }
     }
 

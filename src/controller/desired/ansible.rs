@@ -1,5 +1,5 @@
-//! Has `ansible-inventory` list the inventories that only Ansible can read: INI files, directories,
-//! scripts, plugin configurations, and anything with encrypted files.
+//! Runs `ansible-inventory` to list the inventories that only Ansible can read: INI files,
+//! directories, scripts, plugin configurations, and anything with encrypted files.
 //!
 //! The listing contains the decrypted secrets of the whole fleet. It is never written to a file,
 //! and only the `paxos_*` and `ansible_*` variables are taken from it. Ansible's error messages can
@@ -103,8 +103,8 @@ impl Kind {
         // Without this option, the variable files in the working directory would override those of
         // the inventory.
         command.arg("--playbook-dir").arg(folder_of(source));
-        // An empty directory is only covered by the first of these. The second overrides a setting
-        // with which Ansible would not resolve the variables of groups.
+        // `UNPARSED_FAILED` makes Ansible fail for an empty directory, which `STRICT` does not
+        // cover. `EXPORT=0` makes Ansible resolve group variables, whatever its configuration says.
         command.env("ANSIBLE_INVENTORY_UNPARSED_FAILED", "1").env("ANSIBLE_INVENTORY_EXPORT", "0");
         command.envs(variables.iter().copied());
         match capture(&mut command, TIMEOUT) {
@@ -150,18 +150,20 @@ fn has_encrypted_file(path: &Path, levels: usize) -> bool {
     entries.any(|entry| levels == 0 || has_encrypted_file(&entry.path(), levels - 1))
 }
 
-/// Returns whether a file that is no YAML mapping was meant as another format. If not, the error
-/// of the YAML parser is the more useful one.
+/// Guesses whether a file that is not a YAML mapping is in another format, such as INI. If not, the
+/// file is treated as broken YAML, because the YAML parser's error is then more useful.
 fn is_other_format(file: &Path, text: &str) -> bool {
     let has_content = |line: &&str| !line.is_empty() && !line.starts_with(['#', ';']);
     let Some(first) = text.lines().map(str::trim).find(has_content) else { return false };
-    if first.starts_with(['{', '-', '%']) || first.contains(": ") || first.ends_with(':') {
+    let looks_like_yaml =
+        first.starts_with(['{', '-', '%']) || first.contains(": ") || first.ends_with(':');
+    if looks_like_yaml {
         return false;
     }
     let extension = file.extension().unwrap_or_default().to_ascii_lowercase();
     let is_named_yaml = ["yaml", "yml", "json"].iter().any(|name| extension == *name);
-    let is_section = first.starts_with('[') && !first.contains([',', '"', '\'', '{']);
-    !is_named_yaml || is_section || first.contains('=')
+    let is_ini_section = first.starts_with('[') && !first.contains([',', '"', '\'', '{']);
+    !is_named_yaml || is_ini_section || first.contains('=')
 }
 
 #[cfg(test)]

@@ -111,11 +111,12 @@ impl Checker {
         is_open: bool,
     ) -> EtcdPort {
         let has = |variable: &str| host.variables.contains_key(variable);
-        let is_met = |other| has(other) || (other == ETCD_PORT && has(LISTEN));
-        for (_, other) in
-            DEPENDENCIES.into_iter().filter(|(one, other)| has(one) && !is_met(*other))
-        {
-            self.missing(host, other, "another of the host's etcd variables requires it");
+        for (variable, required) in DEPENDENCIES {
+            // `LISTEN` includes the ports, so it replaces `ETCD_PORT`.
+            let is_met = has(required) || (required == ETCD_PORT && has(LISTEN));
+            if has(variable) && !is_met {
+                self.missing(host, required, "another of the host's etcd variables requires it");
+            }
         }
         let mut port = EtcdPort::default();
         for variable in [CERT, KEY, CLIENT_CA, CLIENT_CRL] {
@@ -130,6 +131,7 @@ impl Checker {
                 None => self.invalid(at, CERT_AUTH, scalar.text, "true or false"),
             }
         }
+
         let is_served = |url: &String| {
             port.ports.is_empty() || port.ports.iter().any(|it| url.starts_with(it.scheme()))
         };
@@ -138,8 +140,10 @@ impl Checker {
             self.parsed(host, ADVERTISE, wanted, |it| member_url(it).filter(is_served));
         port.awaited_import = self.text(host, AWAIT_IMPORT).map(|(text, _)| text);
         port.users = host.variables.get(USERS).map(|setting| self.sidecar_users(setting));
-        let is_for_all = |it: &Listen| it.is_external() && it.is_tls && !has(CLIENT_CA);
-        if is_open && (has(USERS) || port.ports.iter().any(is_for_all)) {
+
+        let admits_any_remote_client =
+            |it: &Listen| it.is_external() && it.is_tls && !has(CLIENT_CA);
+        if is_open && (has(USERS) || port.ports.iter().any(admits_any_remote_client)) {
             let wanted = "unset, because etcd users and remote clients must authenticate";
             // A parser that accepts nothing reports the variable as invalid if it is set.
             self.parsed(host, ETCD_AUTH, wanted, |_text| None::<()>);
@@ -167,6 +171,7 @@ impl Checker {
             port.listen = address.map(|it| it.to_string());
             return;
         };
+        // Reject these two variables, by parsing them with a parser that accepts nothing.
         for variable in [ETCD_PORT, ADDRESS] {
             self.parsed(
                 host,
@@ -259,9 +264,9 @@ impl Checker {
                 all.into_iter().map(|(name, (rights, file))| (name, rights, file.is_some()))
             });
             // What clients can do at this sidecar. It must equal that of the first sidecar.
-            let offer = (spec.rights.clone(), users.map(Vec::from_iter));
-            let (other, expected) = first.get_or_insert_with(|| (&host.name, offer.clone()));
-            if offer != *expected {
+            let access = (spec.rights.clone(), users.map(Vec::from_iter));
+            let (other, expected) = first.get_or_insert_with(|| (&host.name, access.clone()));
+            if access != *expected {
                 let wanted = "set only on hosts with the same rights and users, because clients \
                     fail over between them";
                 self.invalid(at, ADVERTISE, format!("{other} and {}", host.name), wanted);

@@ -88,12 +88,12 @@ fn write(cluster: &str, targets: &[HostArgument]) -> String {
             text.push_str(&format!("      ansible_port: {port}\n"));
         }
         // Each earlier node at the same address moves this node's port up by one.
-        let before = targets[..index].iter().filter(|other| is_at(other, host)).count();
-        if let Some(port) = u16::try_from(before).ok().filter(|before| *before > 0) {
+        let earlier_nodes = targets[..index].iter().filter(|other| is_at(other, host)).count();
+        if let Ok(offset @ 1..) = u16::try_from(earlier_nodes) {
             text.push_str(&format!(
                 "      # Nodes that share an address need unique ports. If other hosts cannot\n\
                  \x20     # reach it, set paxos_address.\n      paxos_port: {}\n",
-                PORT_DEFAULT.saturating_add(port)
+                PORT_DEFAULT.saturating_add(offset)
             ));
         }
     }
@@ -113,16 +113,17 @@ fn is_plain_text(arg: &str) -> bool {
 /// Chooses the node names. A node is normally named after its host. If several nodes share an
 /// address, or the address is IPv6, the name is `node` followed by the node's ID.
 fn names(targets: &[HostArgument]) -> Vec<String> {
-    let is_name = |target: &HostArgument| {
+    let keeps_host_name = |target: &HostArgument| {
         !target.host.contains(':')
             && targets.iter().filter(|other| is_at(other, &target.host)).count() == 1
     };
-    let own = |target: &HostArgument| target.host.to_ascii_lowercase();
-    let mut taken: BTreeSet<String> = targets.iter().filter(|t| is_name(t)).map(own).collect();
+    let host_name = |target: &HostArgument| target.host.to_ascii_lowercase();
+    let mut taken: BTreeSet<String> =
+        targets.iter().filter(|t| keeps_host_name(t)).map(host_name).collect();
     let mut names = Vec::new();
     for (target, id) in targets.iter().zip(1..) {
-        if is_name(target) {
-            names.push(own(target));
+        if keeps_host_name(target) {
+            names.push(host_name(target));
             continue;
         }
         let mut name = format!("node{id}");

@@ -57,7 +57,8 @@ impl Name {
     }
 }
 
-/// Returns whether `text` is meant as such a listing. No YAML inventory has the group `_meta`.
+/// Returns whether `text` looks like the output of `ansible-inventory --list`. That output has the
+/// key `_meta`, which no YAML inventory uses as a group name.
 pub(super) fn is_listing(text: &str) -> bool {
     text.trim_start().starts_with('{') && text.contains("\"_meta\"")
 }
@@ -71,6 +72,7 @@ pub(super) fn read(file: &Path, text: &str) -> Result<Tree, Fault> {
         let reason = "it has variables of groups, whose precedence only Ansible knows";
         return Err(Fault::Listing(reason.to_owned()));
     }
+
     let order = listing.hosts_in_order();
     if order.len() > HOSTS_MAX {
         return Err(Fault::TooManyHosts(HOSTS_MAX));
@@ -79,6 +81,7 @@ pub(super) fn read(file: &Path, text: &str) -> Result<Tree, Fault> {
     let membership = HostGroups::new(&mut groups, &order).map_err(|(_, fault)| fault)?;
     let mut tree = Tree::default();
     tree.groups.extend(groups.into_keys().map(|name| (name, 0)));
+
     // Hosts share equal values, so that a mistake in a group's variable is reported only once.
     let mut settings: BTreeMap<(&String, String), Arc<Setting>> = BTreeMap::new();
     for name in order {
@@ -103,6 +106,8 @@ impl Listing {
     /// Returns all hosts. The keys of the JSON are sorted, but its lists keep the order of the
     /// inventory.
     fn hosts_in_order(&self) -> Vec<String> {
+        // Search depth-first, starting at `all`. The other groups wait lower on the stack, in case
+        // they are not descendants of `all`.
         let mut pending = Vec::from_iter(self.groups.keys().rev().cloned());
         pending.push(ALL.to_owned());
         let mut visited = BTreeSet::new();
@@ -136,7 +141,7 @@ impl Listing {
     }
 }
 
-/// Converts a value back to YAML. The JSON parser limits the nesting, and so this recursion.
+/// Converts a value back to YAML. The JSON parser's nesting limit also bounds this recursion.
 fn value(json: &Json) -> Value {
     let scalar = |text: &str, form| Value::Scalar(Scalar { text: text.to_owned(), form });
     let node = |json| Node { line: 0, value: value(json) };

@@ -94,7 +94,10 @@ impl Checker {
                 ));
             }
             match first {
-                None => (logins.user_cas, first) = (self.user_cas(host), Some(host)),
+                None => {
+                    logins.user_cas = self.user_cas(host);
+                    first = Some(host);
+                }
                 Some(first) if !have_same_value(first, host, USER_CAS) => {
                     let other_host = first.name.clone();
                     let variable = USER_CAS;
@@ -137,7 +140,9 @@ impl Checker {
     pub(super) fn joined_text(&mut self, at: &FileLine, what: &str, value: &Value) -> String {
         match value {
             Value::Scalar(scalar) => {
-                unusable(what, scalar).into_iter().for_each(|it| self.problem(at.clone(), it));
+                if let Some(fault) = unusable(what, scalar) {
+                    self.problem(at.clone(), fault);
+                }
                 scalar.text.trim().to_owned()
             }
             Value::List(items) => {
@@ -216,6 +221,7 @@ impl Checker {
         }
         let parts = self.entries(at.clone(), &what, &node.value);
         let part = |name: &str| parts.iter().find(|part| part.key == name);
+        // The mapping must have exactly these two entries.
         let (Some(key), Some(principals), 2) = (part("key"), part("principals"), parts.len())
         else {
             let found = parts.iter().map(|part| part.key.as_str()).collect::<Vec<_>>().join(", ");
@@ -224,6 +230,7 @@ impl Checker {
         };
         let key =
             self.ca_key((at.0.clone(), key.line), &format!("{what}: key"), &key.node.value)?;
+
         let at = (at.0.clone(), principals.line);
         let what = format!("{what}: principals");
         let mut listed = Vec::new();
@@ -231,8 +238,11 @@ impl Checker {
             self.entries(at.clone(), &what, &principals.node.value)
         {
             let at = (at.0.clone(), *line);
-            let is_odd = |c: char| c.is_whitespace() || c.is_control() || "*?".contains(c);
-            if principal.is_empty() || principal.contains(is_odd) || is_own_principal(principal) {
+            let is_forbidden = |c: char| c.is_whitespace() || c.is_control() || "*?".contains(c);
+            if principal.is_empty()
+                || principal.contains(is_forbidden)
+                || is_own_principal(principal)
+            {
                 let wanted = "exact names without spaces or wildcards that do not start with \
                     node:, person: or right:";
                 self.invalid(at.clone(), &what, principal.clone(), wanted);

@@ -40,6 +40,7 @@ impl HostGroups {
         groups: &mut BTreeMap<String, Group>,
         hosts: &[String],
     ) -> Result<HostGroups, HierarchyError> {
+        // For each host, the groups that list it directly.
         let mut direct: BTreeMap<&str, BTreeSet<String>> =
             hosts.iter().map(|host| (host.as_str(), BTreeSet::new())).collect();
         for (name, group) in groups.iter() {
@@ -50,6 +51,7 @@ impl HostGroups {
             }
         }
         let mut order = GroupHierarchy::new(groups)?;
+
         // The groups that become children of `ungrouped`.
         let mut adopted = Vec::new();
         for host in hosts {
@@ -71,6 +73,7 @@ impl HostGroups {
             groups.entry(UNGROUPED.to_owned()).or_default().children.extend(adopted);
             order = GroupHierarchy::new(groups)?;
         }
+
         let sorted = |direct: &BTreeSet<String>| {
             let mut sorted: Vec<String> = order.with_ancestors(direct).into_iter().collect();
             let priority = |name: &String| groups.get(name).map_or(1, Group::priority);
@@ -119,7 +122,9 @@ impl GroupHierarchy {
                 return Err((name.to_owned(), Fault::Limit { what, max: GROUP_DEPTH_MAX }));
             }
             let mut above = order.ancestors.get(name).cloned().unwrap_or_default();
-            above.extend((name != ALL).then(|| name.to_owned()));
+            if name != ALL {
+                above.insert(name.to_owned());
+            }
             for child in groups.get(name).into_iter().flat_map(|group| &group.children) {
                 let deepest = order.depths.entry(child.clone()).or_default();
                 *deepest = (*deepest).max(depth + 1);
@@ -141,7 +146,8 @@ impl GroupHierarchy {
 
     /// Returns the length of the longest path from `all` to the group.
     fn depth(&self, name: &str) -> usize {
-        let least = usize::from(name != ALL);
+        // Every other group is implicitly a child of `all`.
+        let least = if name == ALL { 0 } else { 1 };
         self.depths.get(name).copied().unwrap_or(least).max(least)
     }
 
@@ -153,15 +159,15 @@ impl GroupHierarchy {
 
 /// Returns a group that is part of a cycle.
 ///
-/// `left` holds the groups that the topological sort could not process. Each of them has a parent
-/// in `left`, so following parents must lead into a cycle.
-fn group_in_cycle(groups: &BTreeMap<String, Group>, left: &BTreeMap<&str, usize>) -> String {
+/// `unsorted` holds the groups that the topological sort could not process. Each of them has a
+/// parent in `unsorted`, so following parents must lead into a cycle.
+fn group_in_cycle(groups: &BTreeMap<String, Group>, unsorted: &BTreeMap<&str, usize>) -> String {
     let mut parent_of: BTreeMap<&str, &str> = BTreeMap::new();
-    for (name, group) in groups.iter().filter(|(name, _)| left.contains_key(name.as_str())) {
+    for (name, group) in groups.iter().filter(|(name, _)| unsorted.contains_key(name.as_str())) {
         parent_of.extend(group.children.iter().map(|child| (child.as_str(), name.as_str())));
     }
-    let mut name = left.keys().next().copied().unwrap_or_default();
-    for _ in 0..left.len() {
+    let mut name = unsorted.keys().next().copied().unwrap_or_default();
+    for _ in 0..unsorted.len() {
         name = parent_of.get(name).copied().unwrap_or(name);
     }
     name.to_owned()

@@ -212,8 +212,8 @@ pub struct Topology {
 impl Topology {
     /// Returns whether the inventory assigns roles through groups such as `paxos_acceptors`.
     pub fn has_role_groups(&self) -> bool {
-        let is_one = |group: &String| GROUPS.contains(&group.as_str());
-        self.nodes.iter().any(|node| node.groups.iter().any(is_one))
+        let is_role_group = |group: &String| GROUPS.contains(&group.as_str());
+        self.nodes.iter().any(|node| node.groups.iter().any(is_role_group))
     }
 
     /// Returns the node with this name.
@@ -239,7 +239,10 @@ impl Desired {
         let mut problems = checker.problems;
         problems.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
         deduplicate(&mut problems);
-        desired.filter(|_| problems.is_empty()).ok_or(InventoryError { problems })
+        match desired {
+            Some(desired) if problems.is_empty() => Ok(desired),
+            _ => Err(InventoryError { problems }),
+        }
     }
 }
 
@@ -309,10 +312,11 @@ impl Checker {
         if located.len() < ours.len() {
             return None;
         }
+
         let mut nodes: Vec<NodeSpec> = located.into_iter().map(|located| located.node).collect();
         tuning::add_zones(&mut nodes);
         self.leader_zones(&ours, &nodes);
-        let written = sizes.clone().map(|size| size.map(|(size, _)| size));
+        let explicit_sizes = sizes.clone().map(|size| size.map(|(size, _)| size));
         let quorums = self.quorums(&nodes, sizes)?;
         let file = self.file.clone();
         let people = self.people(&ours);
@@ -322,8 +326,16 @@ impl Checker {
         let mut warnings = std::mem::take(&mut self.warnings);
         deduplicate(&mut warnings);
         let origin = self.origin;
-        let topology =
-            Topology { file, origin, cluster, nodes, sidecars, quorums, sizes: written, warnings };
+        let topology = Topology {
+            file,
+            origin,
+            cluster,
+            nodes,
+            sidecars,
+            quorums,
+            sizes: explicit_sizes,
+            warnings,
+        };
         Some(Desired { topology, sidecars: specs, logins, people })
     }
 
@@ -376,7 +388,8 @@ impl Checker {
         let id = self.id(host);
         let Access { connection, layout, data_dir, directory_at, address } =
             self.access(host, cluster);
-        let proposer = self.proposer(host, in_group(PROPOSERS), id.as_ref().map(|(id, _)| *id));
+        let (proposer, proposer_at) =
+            self.proposer(host, in_group(PROPOSERS), id.as_ref().map(|(id, _)| *id));
         let (address, address_at) = self.address(host, &connection, address);
         let port = self.number(host, "paxos_port", 1..=65_535, "a port, 1 to 65535");
         let (port, port_at) = match port {
@@ -388,7 +401,7 @@ impl Checker {
         let zone = self.text(host, "paxos_zone").map(|(zone, _)| zone);
         let (tuning, connections_max) = self.tuning(host);
         let http = self.http(host);
-        let (proposer, proposer_at) = proposer;
+
         let (id, id_at) = id?;
         let node = NodeSpec {
             name: host.name.clone(),
@@ -444,14 +457,15 @@ impl Checker {
         proposes: bool,
         id: Option<u64>,
     ) -> (Option<ProposerId>, Option<FileLine>) {
-        let own = self.number(host, "paxos_proposer_id", 0..=u64::MAX, "a whole number, 0 to 99");
-        let at = own.as_ref().map(|(_, at)| at.clone());
-        let Some(wanted) = own.map(|(wanted, _)| wanted).or(id) else { return (None, at) };
-        match ProposerId::new(wanted) {
+        let configured =
+            self.number(host, "paxos_proposer_id", 0..=u64::MAX, "a whole number, 0 to 99");
+        let at = configured.as_ref().map(|(_, at)| at.clone());
+        let Some(number) = configured.map(|(number, _)| number).or(id) else { return (None, at) };
+        match ProposerId::new(number) {
             _ if !proposes && at.is_none() => (None, None),
             Ok(id) => (proposes.then_some(id), at),
             Err(_) => {
-                let fault = Fault::ProposerId { host: host.name.clone(), id: wanted };
+                let fault = Fault::ProposerId { host: host.name.clone(), id: number };
                 let id_at = || host.variables.get("paxos_id").map(|s| (s.file.clone(), s.line));
                 let line = at.clone().or_else(id_at);
                 self.problem(line.unwrap_or((self.file.clone(), host.line)), fault);
@@ -531,7 +545,7 @@ impl Checker {
         nodes: &[NodeSpec],
         [phase1, phase2]: [Option<(u64, FileLine)>; 2],
     ) -> Option<QuorumSystem> {
-        let start = (self.file.clone(), 0);
+        let whole_file = (self.file.clone(), 0);
         let has = |role: fn(&NodeSpec) -> bool| nodes.iter().any(role);
         let roles = [
             ("an acceptor", ACCEPTORS, has(|node| node.acceptor)),
@@ -542,9 +556,10 @@ impl Checker {
             // Report a missing role only if there is no other error, which could be the real cause.
             // For example, a node with an invalid proposer ID does not count as a proposer.
             if self.problems.is_empty() {
-                self.problem(start.clone(), Fault::NoRole { role, group });
+                self.problem(whole_file.clone(), Fault::NoRole { role, group });
             }
         }
+
         let count = nodes.iter().filter(|node| node.acceptor).count();
         let count = u16::try_from(count).unwrap_or(u16::MAX);
         let majority = QuorumSystem::majority(count).ok()?;
@@ -557,7 +572,7 @@ impl Checker {
         match QuorumSystem::flexible(count, first, second) {
             Ok(system) => Some(system),
             Err(error) => {
-                self.problem(at.unwrap_or(start), Fault::Quorum(error));
+                self.problem(at.unwrap_or(whole_file), Fault::Quorum(error));
                 None
             }
         }
@@ -569,8 +584,9 @@ impl Checker {
 /// For a host with a sidecar, only the variable `paxos_id` counts. Such a host inherits variables
 /// like `paxos_cluster` from the group `all` even if it runs no node.
 fn is_node(host: &Host) -> bool {
-    let counting = if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
-    host.variables.keys().any(|name| counting.contains(&name.as_str()))
+    let node_variables =
+        if host.groups.contains(SIDECARS) { &["paxos_id"][..] } else { &VARIABLES };
+    host.variables.keys().any(|name| node_variables.contains(&name.as_str()))
         || host.groups.iter().any(|group| GROUPS.contains(&group.as_str()))
 }
 

@@ -101,6 +101,7 @@ impl Checker {
         self.check_names(host, cluster);
         let Access { connection, layout, .. } = self.access(host, cluster);
         let directory = self.sidecar_directory(host, cluster, &connection, &layout);
+
         let port = self.number(host, ETCD_PORT, PORT_MIN.into()..=65_535, "a port, 1024 to 65535");
         let is_open = self.parsed(host, ETCD_AUTH, "token or none", |text| match text {
             "token" => Some(false),
@@ -110,6 +111,7 @@ impl Checker {
         let is_open = is_open.unwrap_or(false);
         let port = port.and_then(|(port, _)| u16::try_from(port).ok());
         let etcd = self.etcd_port(host, port, is_open);
+
         let unix_group = if directory.is_some() {
             let wanted =
                 "unset, because a sidecar installed without root serves only the login user";
@@ -129,6 +131,7 @@ impl Checker {
                 "set the permissions of its applications, such as write:/service/",
             );
         }
+
         let settings = host.variables.get(SETTINGS).and_then(|it| {
             let read = extra_settings(&it.value, it.line);
             read.map_err(|(line, fault)| self.problem((it.file.clone(), line), fault)).ok()

@@ -9,14 +9,14 @@ use super::{ACCEPTORS, Checker, GROUPS, LEARNERS, PROPOSERS, VARIABLES, access, 
 impl Checker {
     /// Reports unknown or misspelt variable names and group names.
     pub(super) fn check_spelling(&mut self, tree: &Tree) {
-        let ansibles: Vec<&str> = access::used_variables().collect();
+        let ansible_variables: Vec<&str> = access::used_variables().collect();
         // These lists include the names for sidecars, but `misspelt` below is deliberately not
         // given those names. Otherwise it would reject a name such as `paxos-sidecars`, which
         // earlier releases accepted and an existing inventory may use for another purpose.
         let variables = [&VARIABLES[..], &sidecars::VARIABLES, &etcd_port::VARIABLES].concat();
         let groups = [&GROUPS[..], &[SIDECARS]].concat();
         for (name, file, line) in &tree.given {
-            let meant = misspelt(name, &VARIABLES).or_else(|| misspelt(name, &ansibles));
+            let meant = misspelt(name, &VARIABLES).or_else(|| misspelt(name, &ansible_variables));
             let is_unknown = name.starts_with(PAXOS_PREFIX) && !variables.contains(&name.as_str());
             if meant.is_some() || is_unknown {
                 let nearest = meant.map(str::to_owned).or_else(|| nearest(name, &variables));
@@ -41,7 +41,9 @@ impl Checker {
         for group in [PROPOSERS, ACCEPTORS, LEARNERS] {
             let plain = group.trim_start_matches(PAXOS_PREFIX);
             let lacks_role = |it: &&Host| it.groups.contains(plain) && !it.groups.contains(group);
-            if let Some(line) = tree.groups.get(plain).filter(|_| ours.iter().any(lacks_role)) {
+            if let Some(line) = tree.groups.get(plain)
+                && ours.iter().any(lacks_role)
+            {
                 let warning = format!("the group {plain} assigns no role; did you mean {group}?");
                 self.warn((self.file.clone(), *line), warning);
             }

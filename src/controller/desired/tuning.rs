@@ -139,26 +139,30 @@ impl Checker {
     pub(super) fn tuning(&mut self, host: &Host) -> (Tuning, Option<u64>) {
         let mut tuning = self.settings(host);
         self.add_mappings(host, &mut tuning);
-        if let Some((scalar, at)) = self.single(host, DIALS_OUT.1) {
+        let (dials_out_key, dials_out_variable) = DIALS_OUT;
+        if let Some((scalar, at)) = self.single(host, dials_out_variable) {
             match scalar.truth() {
-                Some(true) => _ = tuning.insert(DIALS_OUT.0, true.to_string()),
+                Some(true) => _ = tuning.insert(dials_out_key, true.to_string()),
                 Some(false) => {}
-                None => self.invalid(at, DIALS_OUT.1, scalar.text, "true or false"),
+                None => self.invalid(at, dials_out_variable, scalar.text, "true or false"),
             }
         }
-        let listed: Option<u64> = tuning.remove(CONNECTIONS).and_then(|text| text.parse().ok());
+
+        let from_settings: Option<u64> =
+            tuning.remove(CONNECTIONS).and_then(|text| text.parse().ok());
         let variable = "paxos_connections_max";
         let wanted = "a number of connections, 16 to 1000000";
-        let Some((own, at)) = self.number(host, variable, 16..=1_000_000, wanted) else {
-            return (tuning, listed);
+        let Some((from_variable, at)) = self.number(host, variable, 16..=1_000_000, wanted) else {
+            return (tuning, from_settings);
         };
-        if listed.is_some_and(|listed| listed != own) {
+        if from_settings.is_some_and(|from_settings| from_settings != from_variable) {
             let wanted = "the same as connections_max in paxos_settings; remove one of them";
-            self.invalid(at, variable, own.to_string(), wanted);
+            self.invalid(at, variable, from_variable.to_string(), wanted);
         }
-        (tuning, Some(own))
+        (tuning, Some(from_variable))
     }
 
+    /// Adds the values of `paxos_quotas` and `paxos_limits` to `tuning`.
     fn add_mappings(&mut self, host: &Host, tuning: &mut Tuning) {
         for (key, variable) in MAPPINGS {
             let Some(setting) = host.variables.get(variable) else { continue };
@@ -182,6 +186,7 @@ impl Checker {
         }
     }
 
+    /// Reads and validates the host's `paxos_settings`.
     fn settings(&mut self, host: &Host) -> Tuning {
         let Some(setting) = host.variables.get(SETTINGS) else { return Tuning::new() };
         let Setting { file, line, value } = &**setting;
@@ -200,6 +205,7 @@ impl Checker {
                 return Tuning::new();
             }
         };
+
         let mut usable = Vec::new();
         for entry in entries {
             let first = entry.key.split('.').next().unwrap_or_default();
@@ -214,6 +220,7 @@ impl Checker {
                 usable.push(entry.clone());
             }
         }
+
         let read = read_some(&usable);
         if read.as_ref().is_ok_and(|tuning| tuning.contains_key(ZONES)) {
             let fault = Fault::SetElsewhere { key: ZONES.to_owned(), instead: "paxos_zone" };

@@ -99,10 +99,10 @@ impl Checker {
     ) -> Option<(PathBuf, FileLine)> {
         let (text, at) = self.text(host, variable)?;
         let path = if is_local { home_path::resolved(&text) } else { PathBuf::from(&text) };
-        let is_whole = path.is_absolute() || !is_local && text.starts_with("~/");
-        let plain = !text.chars().any(char::is_control) && text.trim() == text;
-        let climbs = path.components().any(|part| part == Component::ParentDir);
-        if is_whole && path.components().count() > 1 && plain && !climbs {
+        let is_absolute = path.is_absolute() || (!is_local && text.starts_with("~/"));
+        let is_plain_text = !text.chars().any(char::is_control) && text.trim() == text;
+        let has_parent_dir = path.components().any(|part| part == Component::ParentDir);
+        if is_absolute && path.components().count() > 1 && is_plain_text && !has_parent_dir {
             return Some((path, at));
         }
         let wanted = "an absolute path without \"..\", line breaks, or leading or trailing spaces";

@@ -54,19 +54,25 @@ pub(super) fn prune(
     let mut older = Vec::new();
     for entry in fs::read_dir(newest.parent().unwrap_or(Path::new(".")))? {
         let entry = entry?;
-        let is_ours = entry.file_name().to_str().is_some_and(is_our_name)
+        let is_older_backup = entry.file_name().to_str().is_some_and(is_our_name)
             && newest.file_name() != Some(&entry.file_name())
             && entry.file_type()?.is_file()
             && head_of(&entry.path()).is_some_and(is_superseded);
-        older.extend(is_ours.then(|| entry.path()));
+        if is_older_backup {
+            older.push(entry.path());
+        }
     }
     older.sort();
+
     // `newest` counts as the first backup to keep. Damaged backups are kept but not counted.
     let mut kept = 1;
     while kept < keep
         && let Some(path) = older.pop()
     {
-        kept += u64::from(File::open(&path).is_ok_and(|file| check_open(&path, &file).is_ok()));
+        let is_valid = File::open(&path).is_ok_and(|file| check_open(&path, &file).is_ok());
+        if is_valid {
+            kept += 1;
+        }
     }
     older.iter().try_for_each(fs::remove_file)?;
     Ok(older)

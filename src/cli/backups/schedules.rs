@@ -39,9 +39,9 @@ impl Schedule<'_> {
             directory.into_iter().chain([Path::new(UNIT_DIRECTORY)]).collect();
         let [_, first] = self.named(cluster, "");
         let stem = first.name.trim_end_matches("timer");
-        let others = existing(&directories, stem);
+        let existing_units = existing(&directories, stem);
         // The calendar expression of the first schedule, if it exists and differs from this one.
-        let times = others.iter().find(|unit| unit.name == first.name);
+        let times = existing_units.iter().find(|unit| unit.name == first.name);
         let times =
             times.and_then(|unit| value(unit, "OnCalendar=")).filter(|it| *it != self.times);
         let word = slug(self.times);
@@ -59,7 +59,7 @@ impl Schedule<'_> {
             }
         };
         let [service, _] = self.named(cluster, &suffix);
-        let mut others = others.iter().filter(|unit| unit.name != service.name);
+        let mut others = existing_units.iter().filter(|unit| unit.name != service.name);
         if others.any(|other| folder_of(other) == folder_of(&service)) {
             self.folder = format!("{}{word}/", self.folder);
             notes +=

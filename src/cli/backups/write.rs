@@ -152,6 +152,7 @@ impl Destination {
         if keep.is_some() {
             return Err(refused(path, "--keep requires a folder", "end the folder's name with /"));
         }
+
         let found = fs::metadata(path);
         let is_stdout =
             |found: &fs::Metadata| metadata_of(io::stdout()).is_ok_and(|out| is_same(found, &out));
@@ -161,6 +162,7 @@ impl Destination {
         if takes_stdout && metadata_of(io::stdout()).is_ok_and(is_device) {
             return Err(refused(path, "standard output is a device", "specify a file or a pipe"));
         }
+
         let stream = |to, is_stdout| {
             let delivery = Delivery::Stream { to, is_stdout };
             Ok(Destination { path: path.to_owned(), part: temporary()?, delivery })
@@ -212,8 +214,10 @@ impl Destination {
         let mut json = checked.to_json();
         let mut text = format!("{} contains all data from {node}\n", path.display());
         text.push_str(&checked.to_text());
-        (json["ok"], json["node"]) = (json!(true), json!(node));
+        json["ok"] = json!(true);
+        json["node"] = json!(node);
         json["file"] = json!(path.to_string_lossy());
+
         let took_stdout = matches!(self.delivery, Delivery::Stream { is_stdout: true, .. });
         let mut is_stored = true;
         match &mut self.delivery {
@@ -249,7 +253,7 @@ impl Drop for Destination {
             && is_at_path(&self.part, part)
         {
             // Ignore a cleanup error, because the error that aborted the backup matters more.
-            let _left_behind = fs::remove_file(part);
+            let _ = fs::remove_file(part);
         }
     }
 }
@@ -293,10 +297,10 @@ fn copy_to_stream(backup: &mut File, to: &mut File) -> io::Result<bool> {
 /// Succeeds only if `path` does not exist, is an empty file, or holds a backup. A user who mixes up
 /// the arguments therefore cannot overwrite another file, such as the inventory.
 fn must_be_replaceable(path: &Path) -> Result<(), Failure> {
-    let is_fit = fs::metadata(path).and_then(|found| {
+    let is_replaceable = fs::metadata(path).and_then(|found| {
         Ok(found.is_file() && (found.len() == 0 || is_backup(&File::open(path)?)))
     });
-    let why = match is_fit {
+    let why = match is_replaceable {
         Ok(true) => return Ok(()),
         Ok(false) => "the existing file is compressed or is not a backup".to_owned(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -321,16 +325,19 @@ fn create_locked(part: &Path) -> Result<(File, Option<FileLock>), Failure> {
         // Not every file system can lock files.
         lock => Ok(lock.ok().flatten()),
     };
-    let mut _left_over = None;
+
+    // Holds the lock on a leftover file until this function returns.
+    let mut _leftover_lock = None;
     if let Ok(found) = fs::symlink_metadata(part) {
         if !found.is_symlink() {
             must_be_replaceable(part)?;
             // NFS locks only files that are open for writing.
             let file = OpenOptions::new().write(true).open(part);
-            _left_over = lock(file.or_else(|_| File::open(part)))?;
+            _leftover_lock = lock(file.or_else(|_| File::open(part)))?;
         }
         fs::remove_file(part).map_err(write_error(part))?;
     }
+
     let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(part);
     let file = file.map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => busy(),

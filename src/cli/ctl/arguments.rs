@@ -341,22 +341,24 @@ fn command() -> clap::Command {
 }
 
 /// Returns whether `argument` was given an empty value, which probably comes from an unset shell
-/// variable. Only free text may be empty, and the arguments of a command that `exec` runs.
+/// variable. Free text may be empty, and so may the arguments of the program that `exec` runs.
 fn is_given_empty(argument: &clap::Arg, given: &clap::ArgMatches) -> bool {
     let is_text = matches!(argument.get_value_names(), Some([name]) if name.as_str() == "TEXT");
-    let checked = if argument.is_last_set() { 1 } else { usize::MAX };
+    let values_to_check = if argument.is_last_set() { 1 } else { usize::MAX };
     let values = given.get_raw(argument.get_id().as_str()).into_iter().flatten();
-    !is_text && values.take(checked).any(std::ffi::OsStr::is_empty)
+    !is_text && values.take(values_to_check).any(std::ffi::OsStr::is_empty)
 }
 
 /// Parses the command line.
 pub(super) fn parse(args: &[OsString]) -> Result<Arguments, clap::Error> {
     let mut command = command();
     let matches = command.try_get_matches_from_mut(args)?;
+    // Descend to the innermost subcommand, in both the definitions and the parsed values.
     let mut defined = &command;
     let mut given = &matches;
     while let Some((name, next)) = given.subcommand() {
-        (defined, given) = (defined.find_subcommand(name).expect("it was matched"), next);
+        defined = defined.find_subcommand(name).expect("it was matched");
+        given = next;
     }
     if let Some(argument) = defined.get_arguments().find(|it| is_given_empty(it, given)) {
         let message = format!("the value for '{argument}' is empty; is a shell variable unset?");
@@ -385,14 +387,18 @@ pub(super) fn usage_failure(error: &clap::Error, args: &[OsString]) -> Failure {
     let is_useful = |line: &&str| line.contains("tip: ") && !line.contains("as a value");
     let tips: String =
         rest.lines().filter(is_useful).map(|it| format!("{}\n", it.trim())).collect();
+
+    // Find the subcommand that the user typed, and its full name.
     let root = grammar();
     let mut command = &root;
     let mut name = root.get_name().to_owned();
     for word in args {
         if let Some(below) = command.find_subcommand(word) {
-            (command, name) = (below, format!("{name} {}", below.get_name()));
+            command = below;
+            name = format!("{name} {}", below.get_name());
         }
     }
+
     let hint = foreign::hint(error, command).unwrap_or_else(|| match error.kind() {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => rest.replace("\n\n", "\n"),
         _ if std::ptr::eq(command, &raw const root) => ctl_hint!("{tips}see {}", "--help"),

@@ -45,12 +45,16 @@ pub(crate) fn journaled<T>(
     let mut journal = Journal::begin(&cluster.keys_dir, verb, args).map_err(unable)?;
     // Failing to write the journal must not abort half-finished work. Remember the error, and
     // report it at the end.
-    let mut lost = None;
+    let mut write_error = None;
     let run = journal.id.clone();
     let resume_hint = how_to_go_on(verb, &run, &cluster.file);
-    let on_step = |step: &str| lost = journal.step(step).err().or(lost.take());
+    let on_step = |step: &str| {
+        if let Err(error) = journal.step(step) {
+            write_error = Some(error);
+        }
+    };
     let result = run_steps(cluster, format, Some(&run), resume_hint, on_step, work);
-    if let Some(error) = journal.end(result.as_ref().err()).err().or(lost) {
+    if let Some(error) = journal.end(result.as_ref().err()).err().or(write_error) {
         output::stderr(
             format!("paxos-ctl: the journal of this run is incomplete: {error}\n").as_bytes(),
         );
@@ -78,7 +82,7 @@ pub(crate) fn try_journaled<T>(
     let named = if args.is_empty() { cluster.node_names().join(", ") } else { args.join(", ") };
     if let Ok(journal) = &mut journal {
         // If this write fails, `journal.end` fails too, and that error is reported below.
-        let _reported_below = journal.step(&format!("{verb} {named}"));
+        let _ = journal.step(&format!("{verb} {named}"));
     }
     let result = work();
     if let Err(error) = journal.and_then(|journal| journal.end(result.as_ref().err())) {

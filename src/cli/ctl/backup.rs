@@ -156,7 +156,7 @@ pub(crate) fn backup(
 fn schedule(cluster: &Cluster, args: &BackupArgs, times: &str) -> Result<Reply, Failure> {
     cluster.existing_keys()?;
     let folder = args.words.file()?;
-    let absolute = std::path::absolute(folder).ok().filter(|_| is_folder(folder));
+    let absolute = if is_folder(folder) { std::path::absolute(folder).ok() } else { None };
     let folder = absolute.ok_or_else(|| {
         let message =
             format!("a schedule needs a folder, but {} is not a folder", folder.display());
@@ -209,6 +209,7 @@ pub(super) fn restore(
         let hint = ctl_hint!("use a file created by {}", "backup FILE");
         return Err(Failure::new(Code::BadSettings, message, hint));
     };
+
     let unpacked = cluster.keys_dir.join(UNPACKED_BACKUP);
     let file = match checked.copy {
         Some(_) => unpacked.clone(),
@@ -224,6 +225,7 @@ pub(super) fn restore(
         // Only validate the revision here. The deployment computes it again.
         next_revision(given.revision, stored, SystemTime::now())?;
     }
+
     let (mut plan, facts) = plan_restore(cluster, given, is_dry_run)?;
     plan.notes.extend(memory_warning(&checked, restore::planned_limit(cluster)));
     inherit_revocations(cluster, given, &checked, &mut plan)?;
@@ -240,13 +242,15 @@ pub(super) fn restore(
         reply.json["restored"] = checked.to_json();
         return Ok(reply);
     }
+
     show_and_confirm(cluster, plan, given, &heading)?;
     if let Some(copy) = checked.copy.take() {
         keep(copy, &unpacked)?;
     }
     let operation = Operation::Restore { file, revision: given.revision };
     let mut reply = execute_plan(cluster, given, &operation, plan, &facts)?;
-    let _usually_missing = fs::remove_file(unpacked);
+    // This file exists only if the backup was piped or compressed.
+    let _ = fs::remove_file(unpacked);
     reply.json["restored"] = checked.to_json();
     let revision = cluster.state()?.and_then(|state| state.revision).unwrap_or(stored);
     reply.json["revision"] = json!(revision);
@@ -276,11 +280,13 @@ fn inherit_revocations(
             compromised node may have forged some of its revocations";
         plan.notes.push(warning.to_owned());
     }
+
     // The old cluster's keys directory may still exist next to this one, and know more revocations.
     let usual = default_directory(&cluster.file, &cluster.topology.cluster);
     for folder in [&cluster.keys_dir, &usual].into_iter().filter_map(|it| it.parent()) {
         bundles.extend(bundles_in_folder(backup.cluster, folder));
     }
+
     let revoked = Inheritance::of(&bundles, &cluster.keys_dir)?;
     let proof = "The backup is the only proof of what was revoked, unless the old keys directory \
         still exists. Later revocations are unknown, so repeat them";

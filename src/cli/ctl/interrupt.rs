@@ -93,11 +93,11 @@ impl RunGuard {
     pub(super) fn explain(&self, failure: Failure) -> Failure {
         let stop_signal =
             work().as_ref().and_then(|work| Some((work.stop_signal?, work.resume_hint.clone())));
-        let (Some((signal, resume_hint)), Some(step), true) =
-            (stop_signal, &self.step, wait::was_cut_short())
-        else {
+        let Some((signal, resume_hint)) = stop_signal else { return failure };
+        let Some(step) = &self.step else { return failure };
+        if !wait::was_cut_short() {
             return failure;
-        };
+        }
         let message = format!("stopped by {signal} while waiting in this step: {step}");
         Failure::new(Code::Interrupted, message, resume_hint)
     }
@@ -197,9 +197,9 @@ fn exit_now(failure: Failure, format: Format) -> ! {
         }
         progress_view::remove();
         fail(&failure, format);
-        let _receiver_gone = sender.send(());
+        let _ = sender.send(());
     });
-    let _too_late = printed.recv_timeout(FINAL_MESSAGE_TIMEOUT);
+    let _ = printed.recv_timeout(FINAL_MESSAGE_TIMEOUT);
     paxos_ssh_controller::ctrl_c::die_if_pressed();
     std::process::exit(Code::Interrupted.exit().into())
 }

@@ -83,7 +83,11 @@ fn quantity(text: &str) -> Result<String, String> {
     let is_plain = |number: &&str| number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let number = number.filter(is_plain).and_then(|number| number.parse::<f64>().ok());
     let wanted = "expected a number followed by Mi, Gi or Ti, such as 4Gi";
-    number.filter(|number| *number > 0.0).map(|_| text.to_owned()).ok_or(wanted.to_owned())
+    if number.is_some_and(|number| number > 0.0) {
+        Ok(text.to_owned())
+    } else {
+        Err(wanted.to_owned())
+    }
 }
 
 impl K8sVerb {
@@ -139,6 +143,8 @@ pub(super) fn k8s(
     Ok(Reply { exit: exit::DONE, text, json: list(objects) })
 }
 
+/// Runs `k8s reconcile`: deploys the cluster, and then updates the applications' certificates and
+/// Secrets.
 fn reconcile(
     cluster: &Cluster,
     applications: &[Application],
@@ -154,8 +160,10 @@ fn reconcile(
     for change in changes.chain(removals) {
         output::stderr(format!("{}\n", super::plan::change_text(&change)).as_bytes());
     }
+
     let mut reply = deploy(cluster, given, options(cluster, replace, prune)?)?;
-    let ask = |name: &str| {
+
+    let confirm_revocation = |name: &str| {
         output::stderr(format!("the earlier certificates of {name} will be revoked\n").as_bytes());
         if given.yes { Ok(()) } else { confirm() }
     };
@@ -167,14 +175,16 @@ fn reconcile(
     let mut failures = Vec::new();
     let mut secrets = Vec::new();
     for name in &removed {
-        failures.extend(applications::revoke(cluster, name, &ask, &mut on_step).err());
+        failures
+            .extend(applications::revoke(cluster, name, &confirm_revocation, &mut on_step).err());
     }
     for application in applications {
-        match application.ensure(cluster, &ask) {
+        match application.ensure(cluster, &confirm_revocation) {
             Ok(()) => secrets.push(application.secret.clone()),
             Err(failure) => failures.push(failure),
         }
     }
+
     let renewed = renew_into(cluster, secrets, given.format);
     failures.extend(renewed.as_ref().err().cloned());
     let renewed = merge_failures(failures).map_or(renewed, Err)?;

@@ -33,6 +33,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
     json["differences"] = json!(differences);
     let mut text = overview.to_table()
         + &paxos_ssh_controller::facts::observe::differences::to_table(&differences);
+
     let statuses = || responses.values().flatten();
     let last_backup = LastBackupReport::newest(statuses().filter_map(|status| status.last_backup));
     json["last_backup"] = json!(last_backup);
@@ -46,6 +47,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
         json["placement"] = json!(placement);
     }
     text.extend(last_backup.map(|backup| format!("\n{backup}\n")));
+
     // The state of the sidecars does not affect the exit status.
     match status::sidecars::status(cluster) {
         Ok(all) if all.is_empty() => {}
@@ -58,6 +60,7 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
             json["sidecars_error"] = json!(failure);
         }
     }
+
     let warnings = warn_about_unknown(cluster, &access_reports(&responses));
     if !warnings.is_empty() {
         text.push_str(&format!("\n{}\n", warnings.join("\n")));
@@ -223,6 +226,7 @@ pub(super) fn destroy(
     let destroy =
         |on_step: StepCallback<'_>| destroy::destroy_and_report(cluster, confirm, on_step);
     let left = with_progress(cluster, format, again, destroy)?;
+
     let mut text = if was_known {
         format!("cluster {name} is gone\n")
     } else {

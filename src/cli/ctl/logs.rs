@@ -109,11 +109,11 @@ pub(crate) fn logs(
 fn files(cluster: &Cluster, selected: &Selection<'_>, query: &LogQuery) -> Result<Reply, Failure> {
     // With `--grep`, read the whole log, because a match may be older than the last `query.lines`
     // lines.
-    let read = if query.grep.is_some() { usize::MAX } else { query.lines };
-    let mut nodes = last_lines(cluster, &selected.nodes, read)?;
+    let lines_to_read = if query.grep.is_some() { usize::MAX } else { query.lines };
+    let mut nodes = last_lines(cluster, &selected.nodes, lines_to_read)?;
     let mut sidecars = Vec::new();
     let mut unreachable = Vec::new();
-    let results = in_parallel(&selected.sidecars, |log| log.last_lines(read));
+    let results = in_parallel(&selected.sidecars, |log| log.last_lines(lines_to_read));
     for (log, result) in selected.sidecars.iter().zip(results) {
         match result {
             Ok(lines) => sidecars.push((log.sidecar.key_name(), lines)),
@@ -124,12 +124,13 @@ fn files(cluster: &Cluster, selected: &Selection<'_>, query: &LogQuery) -> Resul
             }
         }
     }
-    let single = nodes.len() + sidecars.len() == 1;
+
+    let is_single_log = nodes.len() + sidecars.len() == 1;
     let mut text = String::new();
     for (name, lines) in nodes.iter_mut().chain(&mut sidecars) {
         lines.retain(|line| query.wants(line));
         lines.drain(..lines.len().saturating_sub(query.lines));
-        if !single {
+        if !is_single_log {
             text.push_str(&format!("==> {name} <==\n"));
         }
         lines.iter().for_each(|line| text.push_str(&format!("{line}\n")));
@@ -231,22 +232,25 @@ fn events(
         }
         true
     };
-    let read = if query.grep.is_some() { LOG_LINES_MAX } else { query.lines };
-    let ended = merged_logs(cluster, &selected.nodes, &[], request(query, read), &mut show)?;
+    let lines_to_read = if query.grep.is_some() { LOG_LINES_MAX } else { query.lines };
+    let ended =
+        merged_logs(cluster, &selected.nodes, &[], request(query, lines_to_read), &mut show)?;
     if ended == LogsEnd::Interrupted {
         let message = "the output of some nodes is incomplete";
         return Err(Failure::new(Code::Interrupted, message, "try again"));
     }
+
     // Keep only the last `query.lines` lines of each node.
-    let mut left: BTreeMap<String, usize> = BTreeMap::new();
+    let mut remaining_by_node: BTreeMap<String, usize> = BTreeMap::new();
     for line in &lines {
-        *left.entry(line.node.clone()).or_default() += 1;
+        *remaining_by_node.entry(line.node.clone()).or_default() += 1;
     }
     lines.retain(|line| {
-        let left = left.entry(line.node.clone()).or_default();
-        *left = left.saturating_sub(1);
-        *left < query.lines
+        let remaining = remaining_by_node.entry(line.node.clone()).or_default();
+        *remaining = remaining.saturating_sub(1);
+        *remaining < query.lines
     });
+
     for error in &errors {
         output::stderr(format!("paxos-ctl: {error}\n").as_bytes());
     }

@@ -121,7 +121,9 @@ fn run_on_cluster(
     let words = positional_args(verb);
     let (file, names) = split(parsed, words)?;
     let (mut cluster, ref desired) = open(parsed, &file)?;
-    if let (false, Some(extra)) = (takes_names(verb), names.first()) {
+    if !takes_names(verb)
+        && let Some(extra) = names.first()
+    {
         let message = format!("unexpected argument \"{extra}\"");
         let hint =
             "specify one inventory, as a path that ends in .yaml or .yml or contains a \"/\"";

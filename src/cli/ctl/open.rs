@@ -110,15 +110,18 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let desired = Desired::from_sources(&sources, &state_directory())
         .map_err(|error| playbook::refusal(file, &sources.text).unwrap_or_else(|| error.into()))?;
     let topology = desired.topology.clone();
-    let bad = |what: &str, path: &Path, error: std::io::Error| {
+
+    let path_error = |what: &str, path: &Path, error: std::io::Error| {
         let message = format!("cannot find {what} {}: {error}", path.display());
         Failure::new(Code::BadSettings, message, "give a path that exists")
     };
-    let typed = file;
-    let file = std::fs::canonicalize(file).map_err(|error| bad("the inventory", file, error))?;
-    let absolute = |path: &Path| plain(path).map_err(|error| bad("the keys", path, error));
-    let usual = absolute(&default_directory(&file, &topology.cluster))?;
-    let keys_dir = parsed.keys_dir.as_deref().map_or_else(|| Ok(usual.clone()), absolute)?;
+    let typed_path = file;
+    let file =
+        std::fs::canonicalize(file).map_err(|error| path_error("the inventory", file, error))?;
+    let absolute = |path: &Path| plain(path).map_err(|error| path_error("the keys", path, error));
+    let default_keys_dir = absolute(&default_directory(&file, &topology.cluster))?;
+    let keys_dir =
+        parsed.keys_dir.as_deref().map_or_else(|| Ok(default_keys_dir.clone()), absolute)?;
     if keys_dir.starts_with(&file) {
         let message = format!(
             "the keys directory {} is inside the inventory, where Ansible would read its files",
@@ -126,29 +129,25 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
         );
         return Err(Failure::new(Code::BadSettings, message, "choose another with --keys-dir"));
     }
-    record_flags(typed, (keys_dir != usual).then_some(keys_dir.as_path()));
+    record_flags(typed_path, (keys_dir != default_keys_dir).then_some(keys_dir.as_path()));
+
     let tool = std::env::current_exe();
-    let tool = tool.map_err(|error| bad("the running binary", Path::new("paxos-ctl"), error))?;
+    let tool =
+        tool.map_err(|error| path_error("the running binary", Path::new("paxos-ctl"), error))?;
     let host = Arc::new(HostPool::watched(Watched::by(Arc::new(HostProgress))));
-    let ask = passphrase::prompt;
-    let binary = None;
-    let backup = None;
-    let force = false;
-    Ok((
-        Cluster {
-            topology,
-            file,
-            keys_dir,
-            own_binary: tool,
-            binary,
-            backup,
-            host,
-            prompt: ask,
-            plain_keys: desired.people.iter().filter_map(|it| it.listed().ok()).collect(),
-            force,
-        },
-        desired,
-    ))
+    let cluster = Cluster {
+        topology,
+        file,
+        keys_dir,
+        own_binary: tool,
+        binary: None,
+        backup: None,
+        host,
+        prompt: passphrase::prompt,
+        plain_keys: desired.people.iter().filter_map(|it| it.listed().ok()).collect(),
+        force: false,
+    };
+    Ok((cluster, desired))
 }
 
 /// Records the `-i` and `--keys-dir` flags, so that commands suggested in hints refer to the same

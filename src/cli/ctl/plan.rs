@@ -148,14 +148,14 @@ fn note_new_cluster(cluster: &Cluster, plan: &mut Plan) {
     plan.notes.push(format!("the keys directory is {}", cluster.keys_dir.display()));
 }
 
-/// Adds a note if the plan installs a node or a sidecar on a host that has one of another cluster.
-/// Plain `paxos` commands on that host, as in cron jobs, then fail until they name their cluster.
+/// Adds a note if the plan installs a node or a sidecar on a host where another cluster is already
+/// installed. `paxos` commands on that host, as in cron jobs, then fail until they name a cluster.
 pub(super) fn note_other_clusters(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
-    let own = &cluster.topology.cluster;
+    let this_cluster = &cluster.topology.cluster;
     let is_new = |node: &&NodeSpec| {
         facts.nodes.get(&node.name).is_some_and(|it| !it.log && it.unreachable.is_none())
     };
-    // `paxos` does not search other directories.
+    // `paxos` finds only the nodes that are installed in the default locations.
     let is_searched = |node: &&NodeSpec| {
         matches!(node.layout, Layout::System { .. })
             || node.data_dir.starts_with(state_directory().join("paxos"))
@@ -167,20 +167,25 @@ pub(super) fn note_other_clusters(cluster: &Cluster, facts: &Facts, plan: &mut P
         let list = cluster.host.find(&NodePaths::of(node), &wanted).ok()?.files.pop()??;
         String::from_utf8(list).ok()
     });
+
+    // Each host, with the clusters that are installed on it.
     let mut hosts: Vec<(&str, BTreeSet<&str>)> = Vec::new();
     for (node, list) in nodes.iter().zip(&lists) {
         hosts.push((&node.name, list.iter().flat_map(|list| list.lines()).collect()));
     }
-    for one in facts.sidecars.iter().flatten().filter(|it| it.sidecar.wanted.is_some()) {
-        let Ok(found) = &one.found else { continue };
-        if one.sidecar.paths.is_system_wide() {
+    for sidecar_facts in facts.sidecars.iter().flatten().filter(|it| it.sidecar.wanted.is_some()) {
+        let Ok(found) = &sidecar_facts.found else { continue };
+        if sidecar_facts.sidecar.paths.is_system_wide() {
             let installed = found.installed_clusters.iter().map(String::as_str);
-            hosts.push((one.sidecar.name(), installed.collect()));
+            hosts.push((sidecar_facts.sidecar.name(), installed.collect()));
         }
     }
+
+    // Each other cluster, with the hosts that it will share with this cluster.
     let mut neighbours: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     // If a host already has this cluster, nothing changes for its commands.
-    for (host, installed) in hosts.into_iter().filter(|(_, it)| !it.contains(own.as_str())) {
+    for (host, installed) in hosts.into_iter().filter(|(_, it)| !it.contains(this_cluster.as_str()))
+    {
         for other in installed {
             let affected = neighbours.entry(visible(other.as_bytes())).or_default();
             if !affected.contains(&host) {

@@ -124,6 +124,7 @@ pub(super) fn issue(
     let grant = wanted.grant()?;
     let lifetime = wanted.lifetime()?;
     let given_key = wanted.given_key()?;
+
     let manager = KeyManager::of(cluster);
     let (mut issuer, report) = manager.issuer()?;
     let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
@@ -132,6 +133,7 @@ pub(super) fn issue(
     let subject =
         subject_of(issuer.keys(), name, given_key, wider.as_ref(), &records.certificates)?;
     let folder = wanted.folder(cluster, issuer.keys(), subject.as_ref())?;
+
     // `request` identifies this command, so that a resumed run finds the revocation that it signed.
     let request = new_request();
     let undelivered = issuer.keys().undelivered_narrowing(name, &records.bundles)?;
@@ -147,6 +149,7 @@ pub(super) fn issue(
         host_locks = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
         issuer.resume_narrowing(revocation, &request)?;
     }
+
     // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
     // expressed in ssh_config syntax, and no certificate should be issued in that case.
     let private = wanted.public_key.as_deref().and_then(private_half);
@@ -156,11 +159,14 @@ pub(super) fn issue(
     if subject.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys) {
         warnings.push(new_key_note(name));
     }
-    let line = subject.as_ref().map(certify::public_line);
+    let public_key_line = subject.as_ref().map(certify::public_line);
     let issued = match wider {
-        Some(_) => issuer.issue_narrower(&grant, lifetime, line.as_deref(), Some(&request))?,
-        None => issuer.issue(&grant, lifetime, line.as_deref(), SystemTime::now())?,
+        Some(_) => {
+            issuer.issue_narrower(&grant, lifetime, public_key_line.as_deref(), Some(&request))?
+        }
+        None => issuer.issue(&grant, lifetime, public_key_line.as_deref(), SystemTime::now())?,
     };
+
     // The holder gets the new certificate before the old one stops working. A failure to write it
     // must not hold up the revocation.
     let files_in = wanted.files_in.as_deref();
@@ -178,6 +184,7 @@ pub(super) fn issue(
         ));
     }
     warn(&warnings);
+
     // The certificate exists even if delivering or writing has failed, so the error mentions it.
     let mention_certificate = |failure: Failure| {
         let message = format!("issued {}, but {}", issued.key_id, failure.message);

@@ -340,7 +340,7 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
     let keys = cluster.existing_keys()?;
     let now = SystemTime::now();
     let issued = keys.issued()?;
-    let state = |one: &Issued| match one.state(now) {
+    let state = |certificate: &Issued| match certificate.state(now) {
         IssuedState::Valid => "valid",
         IssuedState::NotValidYet => "not valid yet",
         IssuedState::Expired => "ran out",
@@ -348,33 +348,41 @@ fn list(cluster: &Cluster) -> Result<Reply, Failure> {
         IssuedState::CaDropped => "CA dropped",
         IssuedState::CaUnknown => "CA unknown",
     };
-    let rows = issued.iter().map(|one| {
-        let id = one.key_id.clone();
-        let role = one.role.name().to_owned();
-        let reason = one.reason.clone().unwrap_or_default();
-        let state = state(one).to_owned();
-        let rights = match (&one.permissions, &one.person) {
+    let rows = issued.iter().map(|certificate| {
+        let id = certificate.key_id.clone();
+        let role = certificate.role.name().to_owned();
+        let reason = certificate.reason.clone().unwrap_or_default();
+        let state = state(certificate).to_owned();
+        let rights = match (&certificate.permissions, &certificate.person) {
             (Some(rights), _) => rights.to_string(),
             (None, Some(_)) => "unknown".to_owned(),
             (None, None) => "-".to_owned(),
         };
-        [one.serial.to_string(), id, role, time(one.valid_before), state, rights, reason]
+        [
+            certificate.serial.to_string(),
+            id,
+            role,
+            time(certificate.valid_before),
+            state,
+            rights,
+            reason,
+        ]
     });
     let header = ["SERIAL", "KEY ID", "CA", "VALID UNTIL", "STATE", "PERMISSIONS", "REASON"];
     let text = table(header, rows);
-    let entry = |one: &Issued| {
+    let entry = |certificate: &Issued| {
         json!({
-            "serial": one.serial.to_string(),
-            "key_id": one.key_id,
-            "role": one.role.name(),
-            "person": one.person,
-            "key": one.key,
-            "valid_before": time(one.valid_before),
-            "state": state(one).replace(' ', "_").to_lowercase(),
-            "rights": one.permissions.as_ref().map(Rights::to_string),
-            "revoked": one.revoked_by.is_some(),
-            "revoked_by": one.revoked_by,
-            "reason": one.reason,
+            "serial": certificate.serial.to_string(),
+            "key_id": certificate.key_id,
+            "role": certificate.role.name(),
+            "person": certificate.person,
+            "key": certificate.key,
+            "valid_before": time(certificate.valid_before),
+            "state": state(certificate).replace(' ', "_").to_lowercase(),
+            "rights": certificate.permissions.as_ref().map(Rights::to_string),
+            "revoked": certificate.revoked_by.is_some(),
+            "revoked_by": certificate.revoked_by,
+            "reason": certificate.reason,
         })
     };
     let json = json!({

@@ -83,22 +83,25 @@ fn park_if_exiting() {
 /// Fails if neither a terminal nor `SSH_ASKPASS` is usable, or if the user aborts.
 pub(crate) fn prompt(path: &Path, again: bool) -> Result<Passphrase, Unasked> {
     // Try to disable core dumps, which would contain the passphrase.
-    let _as_it_is = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
+    let _ = setrlimit(Resource::Core, Rlimit { current: Some(0), maximum: Some(0) });
     let wrong = if again { "Wrong passphrase. " } else { "" };
     let message = format!("{wrong}Passphrase of {}: ", path.display());
-    let set = environment::variable;
-    let required = set("SSH_ASKPASS_REQUIRE").unwrap_or_default();
+
+    let required = environment::variable("SSH_ASKPASS_REQUIRE").unwrap_or_default();
     let requires = |word: &str| required.eq_ignore_ascii_case(word);
-    let display = set("DISPLAY").is_some() || set("WAYLAND_DISPLAY").is_some();
-    let program = set("SSH_ASKPASS");
+    let has_display = environment::variable("DISPLAY").is_some()
+        || environment::variable("WAYLAND_DISPLAY").is_some();
+    let program = environment::variable("SSH_ASKPASS");
     if let Some(program) = &program
-        && (requires("force") || requires("prefer") && display)
+        && (requires("force") || (requires("prefer") && has_display))
     {
         return via_askpass(program, &message);
     }
     match (File::options().read(true).write(true).open("/dev/tty"), program) {
         (Ok(terminal), _) => on_terminal(terminal, &message),
-        (Err(_), Some(program)) if display && !requires("never") => via_askpass(&program, &message),
+        (Err(_), Some(program)) if has_display && !requires("never") => {
+            via_askpass(&program, &message)
+        }
         (Err(error), _) => {
             let why = format!("paxos-ctl cannot prompt for it on a terminal ({error})");
             Err(Unasked::Nobody(why))
@@ -124,9 +127,8 @@ fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked>
         while let Ok(TypedLine::Typed(_)) = read_line(&mut output, |_| Key::Other, || Ok(())) {}
         if interrupt::stop_requested() {
             return Err(Unasked::Interrupted);
-        } else {
-            child.must_have_succeeded().map_err(|error| failed(&error))?
         }
+        child.must_have_succeeded().map_err(|error| failed(&error))?;
     }
     match typed {
         Ok(TypedLine::Typed(line)) => Ok(line),
@@ -138,9 +140,9 @@ fn via_askpass(program: &OsString, message: &str) -> Result<Passphrase, Unasked>
 
 fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked> {
     let typed = progress_view::suspend(|| -> io::Result<TypedLine> {
-        let quiet = disable_echo(&terminal)?;
+        let prompt_modes = disable_echo(&terminal)?;
         terminal.write_all(message.as_bytes())?;
-        let codes = quiet.special_codes.clone();
+        let codes = prompt_modes.special_codes.clone();
         let key = |byte| match byte {
             // In `codes`, the value 0 means that a control key is disabled. Ignore a typed NUL byte
             // here, because it would otherwise match such an entry below.
@@ -156,7 +158,7 @@ fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked>
             _ if byte == codes[SpecialCodeIndex::VSUSP] => Key::Nothing,
             _ => Key::Other,
         };
-        let mut shown = terminal.try_clone()?;
+        let mut prompt_output = terminal.try_clone()?;
         read_line(&mut terminal, key, || {
             let echo = echo();
             if let Echo::Exiting = *echo {
@@ -164,12 +166,12 @@ fn on_terminal(mut terminal: File, message: &str) -> Result<Passphrase, Unasked>
             }
             // If echo is on again, the process was suspended and the shell reset the terminal. In
             // that case, disable echo and repeat the prompt.
-            if !tcgetattr(&shown)?.local_modes.intersects(PROMPT_DISABLED_MODES) {
+            if !tcgetattr(&prompt_output)?.local_modes.intersects(PROMPT_DISABLED_MODES) {
                 return Ok(());
             }
-            set_modes(&shown, &quiet)?;
+            set_modes(&prompt_output, &prompt_modes)?;
             drop(echo);
-            shown.write_all(message.as_bytes())?;
+            prompt_output.write_all(message.as_bytes())?;
             Err(io::ErrorKind::Interrupted.into())
         })
     });
@@ -263,6 +265,7 @@ enum TypedLine {
 
 /// Returns the offset of the last UTF-8 character in `line`.
 fn before_last(line: &[u8]) -> usize {
+    // UTF-8 continuation bytes have the form `10xxxxxx`.
     line.iter().rposition(|byte| byte & 0xc0 != 0x80).unwrap_or(0)
 }
 

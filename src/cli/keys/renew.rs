@@ -155,7 +155,9 @@ fn reply(renewal: &Renewal) -> Reply {
     } else {
         String::new()
     };
-    if let (Some(next_due), true) = (&next_due, renewal.missed.is_empty()) {
+    if renewal.missed.is_empty()
+        && let Some(next_due) = &next_due
+    {
         text.push_str(&format!("the next one is due on {next_due}\n"));
     }
     let missed = renewal.missed.iter().map(|one| {

@@ -85,10 +85,11 @@ fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Ta
     let node_key = keys.node_path(word, NODE_KEY);
     let mut issued = keys.issued()?;
     issued.retain(|it| it.person.as_deref() == Some(word));
-    let plain =
+    let listed_keys =
         listed.iter().filter(|it| it.name == word).filter_map(|it| Some(it.listed().ok()?.key));
+    // The fingerprints of the keys that the name uses.
     let mut in_use: BTreeSet<String> =
-        plain.chain(read_key(&node_key)?).map(|it| fingerprint(&it)).collect();
+        listed_keys.chain(read_key(&node_key)?).map(|it| fingerprint(&it)).collect();
     let valid = issued.iter().filter(|it| it.revoked_by.is_none() && it.valid_before > now);
     // Include the last certificate even if it has expired or is revoked, so that the name still
     // counts as known.
@@ -96,6 +97,7 @@ fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Ta
     if in_use.is_empty() {
         return Ok(Target::File(word.into()));
     }
+
     let text = encoding::read_to_string(Path::new(word)).unwrap_or_default();
     let in_file = match Presented::parse(&text) {
         Ok(Presented::Key(key)) => key,
@@ -105,6 +107,7 @@ fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Ta
     if in_use.iter().all(|key| *key == fingerprint(&in_file)) {
         return Ok(Target::File(word.into()));
     }
+
     let by_name = match node_key.exists() {
         true => shell_words::quote(&node_key.to_string_lossy()).into_owned(),
         false => format!("person:{word}"),

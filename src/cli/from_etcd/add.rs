@@ -146,6 +146,7 @@ impl Addition<'_> {
         let begin = ImportStep::Begin(source.plan.prefix.clone());
         write(self.cluster, Request::ImportStep(begin)).await?;
         let raised = self.adopt(Vec::new()).await?;
+
         let mut parts = Parts::new(source, self.revision, TXN_OPERATIONS_MAX);
         // The keys of clients that hold or await a lock. They are written last; see below.
         let mut contenders = Vec::new();
@@ -164,6 +165,7 @@ impl Addition<'_> {
         for part in contenders {
             self.write(part).await?;
         }
+
         let theirs = (&*source, self.revision);
         let ours = (self.cluster, self.keys.clone());
         let is_copy = |item: &Item| self.revisions.contains(&item.revision);
@@ -185,8 +187,8 @@ impl Addition<'_> {
         // compacted before the last page is read.
         let mut deletes = Vec::new();
         while let Some(items) = pages.next(self.cluster).await? {
-            let own = items.iter().filter(|item| self.revisions.contains(&item.revision));
-            deletes.extend(own.map(delete));
+            let imported = items.iter().filter(|item| self.revisions.contains(&item.revision));
+            deletes.extend(imported.map(delete));
         }
         for deletes in deletes.chunks(DELETES_MAX) {
             txn(self.cluster, Txn::of(deletes.to_vec())).await?;
@@ -195,7 +197,11 @@ impl Addition<'_> {
             let shown = live_leases(self.cluster, [id], |id| Request::ShowLease { id, keys: true });
             if shown.await?.iter().any(|lease| lease.keys.is_empty()) {
                 let revoked = write(self.cluster, Request::RevokeLease(*id)).await;
-                revoked.err().filter(|it| it.code != Code::NoLease).map_or(Ok(()), Err)?;
+                if let Err(failure) = revoked
+                    && failure.code != Code::NoLease
+                {
+                    return Err(failure);
+                }
             }
         }
         count_keys(self.cluster, self.keys.clone()).await
@@ -210,8 +216,8 @@ pub(super) async fn copy(
     revision: u64,
 ) -> Result<(Compared, u64), Failure> {
     let keys = KeyRange::prefix(&source.plan.prefix);
-    let (leases, revisions) = Default::default();
-    let mut addition = Addition { cluster, keys, revision, leases, revisions };
+    let mut addition =
+        Addition { cluster, keys, revision, leases: BTreeSet::new(), revisions: BTreeSet::new() };
     let failure = match addition.run(source).await {
         Ok(done) => return Ok(done),
         Err(failure) => failure,

@@ -87,13 +87,13 @@ impl Installation {
         };
         let alarms = source.request::<AlarmResponse>(Method::Alarm.grpc_path(), &Empty {}).await;
         // If a request fails without our client certificate, etcd requires certificates.
-        let nameless = TlsFiles { identity: None, ..files.clone() };
-        let mut found = Installation {
+        let without_certificate = TlsFiles { identity: None, ..files.clone() };
+        let mut etcd = Installation {
             list: reach::members(source).await,
             users,
             checks_users,
-            needs_certificates: files != nameless
-                && get_json(source, &nameless, "/version").await.is_none(),
+            needs_certificates: files != without_certificate
+                && get_json(source, &without_certificate, "/version").await.is_none(),
             is_tls_unknown: source.plan.endpoint.starts_with("http://"),
             trusts_names: checks_users && trusts_name(source).await,
             command_line: serde_json::from_value(variables["cmdline"].clone()).unwrap_or_default(),
@@ -104,13 +104,15 @@ impl Installation {
             has_v2_keys,
             has_alarm: alarms.is_ok_and(|it| !it.alarms.is_empty()),
         };
-        found.is_tls_unknown &= found.flag("trusted-ca-file").is_none();
-        found.needs_certificates |= found.is_tls_unknown || found.flag("trusted-ca-file").is_some();
+
+        // Refine the results of the probes with etcd's command-line flags.
+        etcd.is_tls_unknown &= etcd.flag("trusted-ca-file").is_none();
+        etcd.needs_certificates |= etcd.is_tls_unknown || etcd.flag("trusted-ca-file").is_some();
         // If a boolean flag has no value, `flag` returns the next argument, or "" at the end.
         let is_on = |value: &str| matches!(value, "" | "true") || value.starts_with('-');
-        found.trusts_names |=
-            found.needs_certificates && found.flag("client-cert-auth").is_some_and(is_on);
-        found
+        etcd.trusts_names |=
+            etcd.needs_certificates && etcd.flag("client-cert-auth").is_some_and(is_on);
+        etcd
     }
 
     /// Returns the value of one of etcd's command-line flags. If the flag is repeated, the last

@@ -69,22 +69,30 @@ fn urls(member: &Member) -> Vec<Url> {
 /// its advertised URLs, plus the loopback addresses of the connected member.
 fn ports(etcd: &Installation, member: &Member) -> Vec<Listen> {
     let flag = etcd.flag("listen-client-urls").unwrap_or_default();
-    let known: Vec<_> = flag.split(',').filter_map(|url| Some(Url::parse(url)?.port)).collect();
-    if !known.is_empty() && etcd.list.header.as_ref().is_some_and(|it| it.member_id == member.id) {
-        return known;
+    let connected_ports: Vec<_> =
+        flag.split(',').filter_map(|url| Some(Url::parse(url)?.port)).collect();
+    if !connected_ports.is_empty()
+        && etcd.list.header.as_ref().is_some_and(|it| it.member_id == member.id)
+    {
+        return connected_ports;
     }
-    let mut all: Vec<_> = urls(member).iter().map(|url| url.port).collect();
+    let mut guessed: Vec<_> = urls(member).iter().map(|url| url.port).collect();
     // If this member uses the same port as the connected one, assume that it is configured alike.
     let is_alike = |it: &Listen| {
-        it.is_external() && known.iter().any(|other| other.address.port() == it.address.port())
+        it.is_external()
+            && connected_ports.iter().any(|other| other.address.port() == it.address.port())
     };
-    if all.iter().any(is_alike) {
-        all.extend(known.iter().filter(|it| !it.is_external() || it.address.ip().is_unspecified()));
+    if guessed.iter().any(is_alike) {
+        guessed.extend(
+            connected_ports
+                .iter()
+                .filter(|it| !it.is_external() || it.address.ip().is_unspecified()),
+        );
     }
     // Put wildcard addresses first, and drop the addresses that overlap an earlier one.
-    all.sort_by_key(|it| !it.address.ip().is_unspecified());
+    guessed.sort_by_key(|it| !it.address.ip().is_unspecified());
     let mut ports: Vec<Listen> = Vec::new();
-    for port in all {
+    for port in guessed {
         if !ports.iter().any(|it| it.overlaps(port)) {
             ports.push(port);
         }
@@ -110,6 +118,7 @@ fn variable(name: &str, value: impl Into<Value>) -> String {
 
 /// Returns the inventory lines for the sidecars' TLS files.
 fn tls(etcd: &Installation) -> Vec<String> {
+    // Each entry has the sidecar's variable, etcd's flag, and whether the file is needed.
     let files = [
         ("cert", "cert-file", true),
         ("key", "key-file", true),
@@ -117,7 +126,7 @@ fn tls(etcd: &Installation) -> Vec<String> {
         ("client_crl", "client-crl-file", etcd.flag("client-crl-file").is_some()),
     ];
     let mut lines = vec!["# Check these paths for each host.".to_owned()];
-    for (name, flag, _) in files.into_iter().filter(|it| it.2) {
+    for (name, flag, _) in files.into_iter().filter(|(_, _, is_needed)| *is_needed) {
         lines.push(match etcd.flag(flag).filter(|path| path.starts_with('/')) {
             Some(path) => variable(name, path),
             None => {
@@ -162,13 +171,14 @@ fn shared(etcd: &Installation) -> Vec<String> {
         lines.extend(tls(etcd));
     }
     if all_ports(etcd).any(|port| port.is_external() && !port.is_tls) {
-        let own = etcd.list.members.iter().flat_map(urls).map(|url| url.port.address.ip());
-        let own = own.filter(|ip| !ip.is_unspecified()).chain([Ipv4Addr::LOCALHOST.into()]);
-        let own = BTreeSet::from_iter(own.map(|ip| ip.to_string()));
+        let trusted_ips = etcd.list.members.iter().flat_map(urls).map(|url| url.port.address.ip());
+        let trusted_ips =
+            trusted_ips.filter(|ip| !ip.is_unspecified()).chain([Ipv4Addr::LOCALHOST.into()]);
+        let trusted_ips = BTreeSet::from_iter(trusted_ips.map(|ip| ip.to_string()));
         lines.push(
             "# Only these networks may connect, unencrypted. Add those of your clients.".to_owned(),
         );
-        lines.push(variable("trust_network", Vec::from_iter(own)));
+        lines.push(variable("trust_network", Vec::from_iter(trusted_ips)));
     }
     lines.extend(if etcd.checks_users { users(etcd) } else { vec![variable("auth", "none")] });
     lines
@@ -187,8 +197,8 @@ pub(super) fn lines(etcd: &Installation) -> Vec<String> {
         let name = format!("{}{HOST_SUFFIX}", member.name);
         let is_usable = is_plain_name(&name) && names.insert(&member.name);
         let name = if is_usable { name } else { format!("etcd-{:x}", member.id) };
-        let is_named = !url.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
-        let login = match url.port.is_external() && is_named {
+        let has_specific_host = !url.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified());
+        let login = match url.port.is_external() && has_specific_host {
             true => format!("ansible_host: {}", json!(url.host)),
             false => "ansible_connection: local # if etcd runs on this machine".to_owned(),
         };
@@ -197,10 +207,11 @@ pub(super) fn lines(etcd: &Installation) -> Vec<String> {
         if ports.iter().any(|it| it.address.ip().is_unspecified()) {
             listen += " # on all interfaces: check that etcd is too";
         }
-        let own =
-            [login, listen].into_iter().chain(is_named.then(|| variable("advertise", url.text)));
+        let host_variables = [login, listen]
+            .into_iter()
+            .chain(has_specific_host.then(|| variable("advertise", url.text)));
         lines.push(format!("    {}:", json!(name)));
-        lines.extend(own.map(|line| format!("      {line}")));
+        lines.extend(host_variables.map(|line| format!("      {line}")));
     }
     lines
 }

@@ -42,18 +42,18 @@ const UNSEEN: &str = "not checked: etcd's environment and configuration file, an
 impl Installation {
     /// Returns a message for each obstacle.
     fn obstacles(&self) -> Vec<String> {
-        let different = BTreeSet::from_iter(self.list.members.iter().map(|it| &it.client_urls));
+        let distinct_urls = BTreeSet::from_iter(self.list.members.iter().map(|it| &it.client_urls));
         let external: Vec<_> =
             inventory::all_ports(self).filter(|port| port.is_external()).collect();
         let has_client_auth = self.checks_users || self.needs_certificates;
-        let is_odd =
+        let has_unusable_url =
             |urls: &[String]| urls.is_empty() || urls.iter().any(|url| Url::parse(url).is_none());
-        let all = [
+        let checks = [
             (self.has_v2_keys == Some(true), V2_KEYS),
             (self.has_v2_keys.is_none(), V2_UNKNOWN),
             (self.has_alarm, ALARM),
             (self.list.members.is_empty(), "etcd did not list its members: add the hosts"),
-            (self.list.members.iter().any(|it| is_odd(&it.client_urls)), OTHER_URL),
+            (self.list.members.iter().any(|it| has_unusable_url(&it.client_urls)), OTHER_URL),
             (external.iter().any(|port| !port.is_tls), PLAIN),
             (external.iter().any(|port| port.is_tls) && !has_client_auth, NO_CLIENT_AUTH),
             (self.checks_users && self.users.is_partial, PARTIAL),
@@ -63,13 +63,14 @@ impl Installation {
                 TLS_UNKNOWN,
             ),
             (self.flag("client-cert-allowed-hostname").is_some(), HOST_NAMES),
-            (different.len() < self.list.members.len(), SAME_URL),
+            (distinct_urls.len() < self.list.members.len(), SAME_URL),
         ];
-        let raised = LIMITS.into_iter().filter_map(|(name, most)| {
+        let raised_limits = LIMITS.into_iter().filter_map(|(name, most)| {
             let value = self.flag(name)?.parse().ok().filter(|it: &usize| *it > most)?;
             Some(format!("etcd runs with --{name} {value}, but a sidecar allows at most {most}"))
         });
-        all.into_iter().filter(|it| it.0).map(|it| it.1.to_owned()).chain(raised).collect()
+        let applicable = checks.into_iter().filter(|(applies, _)| *applies);
+        applicable.map(|(_, message)| message.to_owned()).chain(raised_limits).collect()
     }
 
     /// Builds the output of `paxos import --dry-run`. It starts with the summary in `fields` and

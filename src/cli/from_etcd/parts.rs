@@ -86,23 +86,26 @@ pub(super) async fn compare(
 ) -> Result<Compared, Failure> {
     let mut reader = source.reader(0);
     let mut pages = Pages::new(keys, None);
-    let mut theirs = source.next(&mut reader).await?;
-    let mut ours = VecDeque::new();
+    let mut next_in_etcd = source.next(&mut reader).await?;
+    let mut cluster_page = VecDeque::new();
     let mut compared = Compared::default();
+    // Both sides are sorted by key. Each iteration takes the smallest key from either or both.
     loop {
-        if ours.is_empty() {
-            ours = pages.next(cluster).await?.unwrap_or_default().into();
+        if cluster_page.is_empty() {
+            cluster_page = pages.next(cluster).await?.unwrap_or_default().into();
         }
-        let keys = theirs.iter().chain(ours.front()).map(|item| &item.key);
+        let keys = next_in_etcd.iter().chain(cluster_page.front()).map(|item| &item.key);
         let Some(key) = keys.min().cloned() else { return Ok(compared) };
-        let there = theirs.take_if(|item| item.key == key);
-        if there.is_some() {
-            theirs = source.next(&mut reader).await?;
+        let in_etcd = next_in_etcd.take_if(|item| item.key == key);
+        if in_etcd.is_some() {
+            next_in_etcd = source.next(&mut reader).await?;
         }
-        match (there, ours.pop_front_if(|item| item.key == key)) {
-            (Some(there), _) if there.revision > revision => return Err(changed(&key)),
-            (_, Some(here)) if !is_copy(&here) => return Err(changed(&key)),
-            (Some(there), Some(here)) if are_equal(&there, &here) => compared.equal += 1,
+        match (in_etcd, cluster_page.pop_front_if(|item| item.key == key)) {
+            (Some(in_etcd), _) if in_etcd.revision > revision => return Err(changed(&key)),
+            (_, Some(in_cluster)) if !is_copy(&in_cluster) => return Err(changed(&key)),
+            (Some(in_etcd), Some(in_cluster)) if are_equal(&in_etcd, &in_cluster) => {
+                compared.equal += 1
+            }
             (Some(only), None) | (None, Some(only)) if only.lease.is_some() => {
                 compared.expired += 1
             }

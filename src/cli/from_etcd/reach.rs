@@ -33,12 +33,13 @@ fn cluster_id(list: &MemberListResponse) -> Option<u64> {
 
 /// Returns the socket address of `url` if the etcd cluster with ID `id` responds there.
 async fn probe(source: &Source<'_>, url: &str, id: Option<u64>) -> Option<SocketAddr> {
-    let given = files(source.plan);
-    let used = if url.starts_with("http://") { TlsFiles::default() } else { given.clone() };
-    let mut client = Client::connect(url, &used).await.ok()?;
+    let configured_tls = files(source.plan);
+    let probe_tls =
+        if url.starts_with("http://") { TlsFiles::default() } else { configured_tls.clone() };
+    let mut client = Client::connect(url, &probe_tls).await.ok()?;
     let token = source.client().await.token;
     // Never send a token that was obtained over TLS on an unencrypted connection.
-    client.token = if used == given { token } else { None };
+    client.token = if probe_tls == configured_tls { token } else { None };
     let list = client.call(Method::MemberList, &Empty {}).await.ok()?;
     if cluster_id(&list) == id { client.peer } else { None }
 }
@@ -52,15 +53,19 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
     let probes =
         urls.iter().map(|url| timeout(PROBE_TIMEOUT, probe(source, url, cluster_id(&list))));
     let mut live: Vec<_> = join_all(probes).await.into_iter().flatten().flatten().collect();
-    let own = source.client().await.peer;
-    let has_port = |url: &str, of: &SocketAddr| url.ends_with(&format!(":{}", of.port()));
-    // `own` is the address from which the data was imported. Count it as live if any member
-    // advertises its port, even if all probes failed. A probe can fail while etcd is serving, for
-    // example if we lack a certificate for the URL or can reach etcd only through a tunnel.
-    live.extend(own.filter(|own| urls.iter().any(|url| has_port(url, own))));
+
+    let import_source = source.client().await.peer;
+    let has_port = |url: &str, address: &SocketAddr| url.ends_with(&format!(":{}", address.port()));
+    // Count the address from which the data was imported as live if any member advertises its port,
+    // even if all probes failed. A probe can fail while etcd is serving, for example if we lack a
+    // certificate for the URL or can reach etcd only through a tunnel.
+    live.extend(
+        import_source.filter(|import_source| urls.iter().any(|url| has_port(url, import_source))),
+    );
+
     // The first entry is not an address, but an ID that identifies this import.
     let mut entries = vec![new_id()];
-    entries.extend(own.iter().chain(&live).copied().map(format_entry));
+    entries.extend(import_source.iter().chain(&live).copied().map(format_entry));
     // If one member responds on a port, assume that all members that advertise this port are still
     // serving, even those that we could not reach.
     for url in urls {
@@ -69,6 +74,7 @@ pub(super) async fn serving(source: &Source<'_>) -> (String, bool) {
             entries.push(url);
         }
     }
+
     let mut bytes = 0;
     entries.retain(|word| {
         bytes += word.len() + 1;

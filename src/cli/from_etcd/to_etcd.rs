@@ -42,13 +42,8 @@ fn etcdctl(plan: &EtcdSource, args: &[&str]) -> String {
     // Omit a user name and password before the host.
     let endpoint = match plan.endpoint.rsplit_once('@') {
         Some((login, host)) => {
-            login
-                .split_inclusive("://")
-                .next()
-                .filter(|it| it.ends_with('/'))
-                .unwrap_or("")
-                .to_owned()
-                + host
+            let scheme = login.split_inclusive("://").next().filter(|it| it.ends_with('/'));
+            scheme.unwrap_or("").to_owned() + host
         }
         None => plan.endpoint.clone(),
     };
@@ -119,6 +114,7 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
         let copied = copied.inspect(|item| bytes += (item.key.len() + item.value.len()) as u64);
         largest = copied.chain(largest).max_by_key(Item::bytes);
     }
+
     if let Some(item) = largest.filter(|item| item.bytes() > BATCH_BYTES) {
         let key = printable(&item.key);
         let bytes = item.value.len();
@@ -136,6 +132,7 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
             Failure::new(Code::ConditionFailed, message, hint)
         })?;
     }
+
     // An etcd with authentication may refuse this call to users other than root.
     let capacity: Capacity =
         etcd.request(Method::Status.grpc_path(), &Empty {}).await.unwrap_or_default();
@@ -237,6 +234,7 @@ async fn compare(
         for ours in items.into_iter().filter(|item| item.lease.is_none()) {
             let theirs = etcd.next(&mut reader).await?.ok_or_else(|| changed(&ours.key))?;
             let is_equal = ours.key == theirs.key && ours.value == theirs.value;
+            // The export writes each key once, so its version in etcd must be 1.
             if !is_equal || ours.revision > revision || theirs.version != 1 {
                 return Err(changed(&ours.key.min(theirs.key)));
             }
@@ -276,7 +274,9 @@ async fn check_unchanged(
             if item.revision > revision {
                 return Err(changed(&item.key));
             }
-            keys += u64::from(item.lease.is_none());
+            if item.lease.is_none() {
+                keys += 1;
+            }
         }
     }
     if keys == exported { Ok(()) } else { Err(still_in_use("a key was deleted")) }

@@ -57,22 +57,24 @@ fn convert_permission(Permission { kind, key, range_end }: &Permission) -> Resul
 /// means a single key, and a `range_end` of one zero byte means no upper bound.
 fn includes(outer: &Permission, inner: &Permission) -> bool {
     let is_endless = |it: &Permission| *it.range_end == [0];
-    (outer.key <= inner.key || *outer.key == [0])
-        && match inner.range_end.is_empty() {
-            true => outer.key == inner.key || is_endless(outer) || inner.key < outer.range_end,
-            false => {
-                is_endless(outer) || (!is_endless(inner) && inner.range_end <= outer.range_end)
-            }
-        }
+    let covers_start = outer.key <= inner.key || *outer.key == [0];
+    let covers_end = if inner.range_end.is_empty() {
+        outer.key == inner.key || is_endless(outer) || inner.key < outer.range_end
+    } else {
+        is_endless(outer) || (!is_endless(inner) && inner.range_end <= outer.range_end)
+    };
+    covers_start && covers_end
 }
 
-/// Returns `one` as a read-write permission if another permission in `all` grants the missing kind
-/// of access to the same keys. Otherwise returns `one` unchanged. For example, an etcd user may get
-/// read access to a prefix from one role, and write access from another.
-fn combined(one: &Permission, all: &[Permission]) -> Permission {
-    let lacks = if one.kind == READ { WRITE } else { READ };
-    let has_both = all.iter().any(|it| [lacks, READ_WRITE].contains(&it.kind) && includes(it, one));
-    Permission { kind: if has_both { READ_WRITE } else { one.kind }, ..one.clone() }
+/// Upgrades `permission` to read-write if another permission in `all` grants the missing kind of
+/// access to the same keys. For example, an etcd user may get read access to a prefix from one
+/// role, and write access from another.
+fn combined(permission: &Permission, all: &[Permission]) -> Permission {
+    let missing_kind = if permission.kind == READ { WRITE } else { READ };
+    let has_both = all
+        .iter()
+        .any(|it| [missing_kind, READ_WRITE].contains(&it.kind) && includes(it, permission));
+    Permission { kind: if has_both { READ_WRITE } else { permission.kind }, ..permission.clone() }
 }
 
 /// The result of converting etcd's users.
@@ -129,6 +131,7 @@ async fn list(source: &Source<'_>) -> Result<Users, Status> {
     let text = lines.iter().fold(HEAD.to_owned(), |all, line| all + "\n" + &one_line(line));
     Ok(Users {
         text: (!lines.is_empty()).then_some(text),
+        // Each converted user has one line. Every other line reports an omission.
         is_partial: lines.len() > listed.len(),
         permissions: listed,
     })
@@ -156,18 +159,22 @@ pub(super) fn check_certificates(plan: &EtcdSource) -> Result<String, Failure> {
     let refused = |why| Failure::new(Code::BadSettings, why, hint);
     let verifier = Pem::read(authorities).and_then(|file| tls::client_verifier(&file, None));
     let verifier = verifier.map_err(refused)?;
-    let all = Pem::read(file).and_then(|file| file.certificates()).map_err(refused)?;
+    let certificates = Pem::read(file).and_then(|file| file.certificates()).map_err(refused)?;
     let mut lines = String::new();
     let mut faults = Vec::new();
-    for certificate in &all {
+    for certificate in &certificates {
         let Some(facts) = CertFields::of(certificate) else { continue };
         // Skip CA certificates, recognised by having issued another certificate in the file.
-        if all.iter().filter_map(|other| CertFields::of(other)).any(|it| facts.is_issuer_of(&it)) {
+        if certificates
+            .iter()
+            .filter_map(|other| CertFields::of(other))
+            .any(|it| facts.is_issuer_of(&it))
+        {
             continue;
         }
         let name = facts.common_name.unwrap_or_default();
         let name = format!("the certificate of \"{}\"", printable(name.as_bytes()));
-        match verifier.verify_client_cert(certificate, &all, UnixTime::now()) {
+        match verifier.verify_client_cert(certificate, &certificates, UnixTime::now()) {
             _ if facts.has_short_key() => {
                 faults.push(format!("{name} has an RSA key below 2,048 bits"))
             }

@@ -87,11 +87,11 @@ pub(crate) fn make_stdout_private() -> Result<(), Failure> {
 pub(super) async fn stdout_closed() {
     static IS_CLOSED: LazyLock<CancellationToken> = LazyLock::new(|| {
         let is_closed = CancellationToken::new();
-        let found = is_closed.clone();
+        let in_thread = is_closed.clone();
         // If the thread cannot be started, the next write still detects the closed pipe.
         let _may_fail = std::thread::Builder::new().spawn(move || {
             if has_reader_left() {
-                found.cancel();
+                in_thread.cancel();
             }
         });
         is_closed
@@ -118,9 +118,9 @@ pub fn stderr(bytes: &[u8]) {
         // Block SIGTTOU, so that the write succeeds even in a background process under
         // `stty tostop`. The write would otherwise raise that signal. If the process has a handler
         // for it, the write would be restarted and raise the signal again, forever.
-        let before = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
-        let _unreportable = err.write_all(bytes).and_then(|()| err.flush());
-        let _is_valid = before.and_then(|mask| mask.thread_set_mask());
+        let previous_mask = SigSet::from(Signal::SIGTTOU).thread_swap_mask(SigmaskHow::SIG_BLOCK);
+        let _ = err.write_all(bytes).and_then(|()| err.flush());
+        let _ = previous_mask.and_then(|mask| mask.thread_set_mask());
     });
 }
 

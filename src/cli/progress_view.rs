@@ -58,9 +58,8 @@ pub(super) fn remove() {
 
 /// Returns whether standard error supports the display and the user has not disabled it.
 pub(super) fn is_wanted() -> bool {
-    let set = environment::variable;
-    let dumb = set("TERM").is_none_or(|term| term == "dumb");
-    io::stderr().is_terminal() && !dumb && set("NO_COLOR").is_none()
+    let dumb = environment::variable("TERM").is_none_or(|term| term == "dumb");
+    io::stderr().is_terminal() && !dumb && environment::variable("NO_COLOR").is_none()
 }
 
 /// The progress display for the current step.
@@ -153,8 +152,8 @@ impl LiveDisplay {
 
     /// Shows how many bytes of an executable were sent to a node.
     pub(super) fn sent(&mut self, node: &str, sent: u64, total: u64) {
-        let own = self.step_of(node).and(self.step.as_ref());
-        let Some(line) = own.or_else(|| self.nodes.get(node)) else { return };
+        let step_line = self.step_of(node).and(self.step.as_ref());
+        let Some(line) = step_line.or_else(|| self.nodes.get(node)) else { return };
         if line.length() != Some(total) {
             line.set_style(self.styles.bytes.clone());
             line.set_length(total);
@@ -164,8 +163,8 @@ impl LiveDisplay {
 
     /// Returns the current step's description if the step applies to `node`.
     fn step_of(&self, node: &str) -> Option<&str> {
-        let (of, what) = self.of_node.as_ref()?;
-        (of == node).then_some(what)
+        let (step_node, what) = self.of_node.as_ref()?;
+        (step_node == node).then_some(what)
     }
 }
 

@@ -51,7 +51,9 @@ impl Source for Nodes {
             return response;
         }
         let (index, open) = &mut *self.current.lock().await;
-        (*index, *open) = ((*index + 1) % self.endpoints.len().max(1), None);
+        // Start at the next node the next time.
+        *index = (*index + 1) % self.endpoints.len().max(1);
+        *open = None;
         Err(no_response(format!("no node responded within {}", rounded(limit))))
     }
 }
@@ -59,20 +61,22 @@ impl Source for Nodes {
 impl Nodes {
     async fn query_any(&self, query: &TopQuery) -> Result<Report, Failure> {
         let (index, open) = &mut *self.current.lock().await;
-        let mut last = no_response("no node is known".to_owned());
+        let mut last_failure = no_response("no node is known".to_owned());
         for _ in &self.endpoints {
             if open.is_none() {
                 let (at, opened) = self.open_from(*index).await?;
-                (*index, *open) = (at, Some(opened));
+                *index = at;
+                *open = Some(opened);
             }
             let name = self.endpoints[*index].name();
             match report_of(&name, open, query).await {
                 Ok(report) => return Ok(report),
-                Err(failure) => last = failure,
+                Err(failure) => last_failure = failure,
             }
-            (*index, *open) = ((*index + 1) % self.endpoints.len(), None);
+            *index = (*index + 1) % self.endpoints.len();
+            *open = None;
         }
-        Err(last)
+        Err(last_failure)
     }
 
     /// Connects to the first reachable endpoint, starting at `index`. Also returns its index.
@@ -174,7 +178,8 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        let _terminal_is_gone = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
+        // Ignore a failure, because the terminal may have been closed.
+        let _ = tcsetattr(io::stdin(), OptionalActions::Now, &self.before);
     }
 }
 

@@ -1,8 +1,9 @@
 //! Finds and stops the processes that a lock covers: the command and its descendants.
 //!
-//! On Linux, the guard adopts every orphan among them, so they are exactly the guard's descendants.
-//! If the guard is killed, `paxos` adopts them. On other systems, only the command's process group
-//! can be found.
+//! The command's parent is a helper process, the [guard](super::guard). On Linux, the guard adopts
+//! every orphaned descendant, so the covered processes are exactly the guard's descendants. If the
+//! guard is killed, `paxos` becomes their *adopter* instead. On other systems, only the command's
+//! process group can be found.
 
 use super::processes::{Birth, Namespace, Process};
 use crate::process_group::is_gone;
@@ -19,7 +20,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A process that still exists this long after SIGKILL is reported to the user.
 const KILLED_WAIT: Duration = Duration::from_secs(1);
 
-/// The polling interval from then on.
+/// The polling interval for processes that still exist after `KILLED_WAIT`.
 const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The maximum number of processes listed in a message, to keep it readable.
@@ -37,11 +38,11 @@ pub(super) enum Scope {
 pub(super) struct Descendants {
     /// The command's process group.
     pub(super) group: Pid,
-    /// `None` on a system without `/proc`.
+    /// The guard's pid and start time. `None` on a system without `/proc`.
     guard: Option<Birth>,
     /// Whether the group has exited. Its ID must then not be signalled, because it may be reused.
     has_group_gone: bool,
-    /// The processes that have been sent SIGTERM.
+    /// The widest scope that has been sent SIGTERM so far.
     terminated: Option<Scope>,
 }
 
@@ -151,7 +152,9 @@ impl Descendants {
             .collect();
         let more = names.len().saturating_sub(LISTED_MAX);
         names.truncate(LISTED_MAX);
-        names.extend((more > 0).then(|| format!("and {more} more")));
+        if more > 0 {
+            names.push(format!("and {more} more"));
+        }
         (!names.is_empty()).then(|| names.join(", "))
     }
 
@@ -181,12 +184,16 @@ fn covered<'a>(
         // `paxos` has other children too: those that it inherited, and proxy commands.
         found.retain(|child| child.birth > guard && child.group != current.group);
     }
+
+    // Add the descendants of these children, breadth-first.
     let mut visited = 0;
     while let Some(process) = found.get(visited) {
         found.extend(children.remove(&process.birth.pid).unwrap_or_default());
         visited += 1;
     }
-    // A daemon may never reap a child that it started before it left the session.
+
+    // Ignore zombies that the adopter cannot reap. A daemon may never reap a child that it started
+    // before it left the session.
     found.retain(|process| !process.is_zombie || process.parent == adopter);
     found.retain(|process| scope == Scope::All || process.session == current.session);
     found

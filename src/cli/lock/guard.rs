@@ -5,6 +5,9 @@
 //! a new deadline after each lease renewal, and the guard kills all descendants at that deadline.
 //! If `paxos` dies, the guard starts terminating them immediately.
 //!
+//! The guard starts the command through the [gate](super::gate), a helper that stays suspended
+//! until the guard has its first deadline.
+//!
 //! The guard exits with status 0 when no process that the lock covers is left.
 
 use super::descendants::{self, Descendants, POLL_INTERVAL, Scope};
@@ -161,7 +164,10 @@ impl Guard {
 /// Runs the guard process and returns its exit status.
 pub(crate) fn run() -> u8 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    u8::from(runtime.and_then(|runtime| runtime.block_on(serve())).is_err())
+    match runtime.and_then(|runtime| runtime.block_on(serve())) {
+        Ok(()) => 0,
+        Err(_) => 1,
+    }
 }
 
 async fn serve() -> io::Result<()> {
@@ -280,6 +286,7 @@ impl GuardState {
         match stage {
             _ if self.adopts && !self.reaper.has_children() => true,
             Stage::Running => false,
+            // The guard still has a child, and `Scope::All` covers every child.
             Stage::Lingering(Scope::All) | Stage::Stopping(Scope::All) if self.adopts => false,
             Stage::Lingering(scope) | Stage::Stopping(scope) => self.descendants.are_gone(scope),
         }
@@ -301,7 +308,7 @@ impl GuardState {
     }
 }
 
-/// Returns the next orders, or `None` once, when `paxos` has died. Cancel safe.
+/// Returns the next orders, or `None` when `paxos` dies. Later calls never complete. Cancel safe.
 async fn next_orders(link: &mut Option<Link>) -> Option<Orders> {
     let Some(open) = link else { return std::future::pending().await };
     let orders = open.receive().await;

@@ -162,7 +162,9 @@ impl Job {
     }
 
     fn take_terminal_back(&self) {
-        self.terminal.iter().for_each(|terminal| terminal.take_back(self.descendants.group));
+        if let Some(terminal) = &self.terminal {
+            terminal.take_back(self.descendants.group);
+        }
     }
 
     /// Waits for the command to exit, and then up to `LINGER` for its descendants.
@@ -177,11 +179,13 @@ impl Job {
         };
         self.take_terminal_back();
         self.check_ctrl_c().await;
-        // A terminal sends these signals to the command without `paxos` seeing them.
+        // The terminal sends SIGHUP and SIGQUIT directly to the command, so `paxos` does not see
+        // them. If one of them killed the command, treat it as a request to stop all descendants.
         let statuses = [Signal::HUP, Signal::QUIT].map(|signal| exit::by_signal(signal.as_raw()));
         if self.guard.was_killed && statuses.contains(&status) {
             self.scope = Scope::All;
         }
+
         let until = Moment::now().plus(LINGER);
         let stage = Stage::Lingering(self.scope);
         self.send_orders(self.orders(stage));
@@ -225,19 +229,21 @@ impl Job {
         // A second SIGTERM or SIGINT goes to the whole group, and not only to the command.
         let is_second = matches!(signal, Signal::TERM | Signal::INT)
             && std::mem::replace(&mut self.stop_forwarded, true);
-        let is_of_terminal = sender == Sender::Terminal
+        let is_from_terminal = sender == Sender::Terminal
             || (sender == Sender::EnclosingLock && signal == Signal::INT);
         match signal {
             Signal::CHILD => self.guard.resume(),
             Signal::TSTP => {}
             FOREGROUND_REQUEST => {
-                self.terminal.iter_mut().for_each(|terminal| terminal.is_wanted = true)
+                if let Some(terminal) = &mut self.terminal {
+                    terminal.is_wanted = true;
+                }
             }
             // The terminal sent SIGTTIN or SIGTTOU because a process in the same group as `paxos`,
             // such as another pipeline stage, accessed the terminal. The command is in a different
             // group, so do not forward the signal.
-            _ if is_of_terminal && SUSPENDING.contains(&signal) => {}
-            _ if self.signals_group || is_of_terminal || is_second => {
+            _ if is_from_terminal && SUSPENDING.contains(&signal) => {}
+            _ if self.signals_group || is_from_terminal || is_second => {
                 self.descendants.signal_group(signal)
             }
             // The command leads its group, so the group's ID is the command's PID.
@@ -307,7 +313,8 @@ impl Job {
         let killed_at = Moment::now().plus(deadline.left());
         let mut is_first = true;
         while !self.advance_stop(deadline) {
-            if std::mem::take(&mut is_first) {
+            if is_first {
+                is_first = false;
                 self.report_forbidden();
             } else if !self.has_reported_survivors && descendants::is_overdue(killed_at) {
                 self.report_survivors(

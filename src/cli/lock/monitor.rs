@@ -44,23 +44,22 @@ impl SignalMonitor {
 
 /// Runs the monitor process and returns its exit status.
 pub(crate) fn run() -> u8 {
-    u8::from(listen().is_err())
+    if listen().is_ok() { 0 } else { 1 }
 }
 
 fn listen() -> io::Result<()> {
-    let (Some(parent), stops) = (getppid(), [Signal::SIGTTIN, Signal::SIGTTOU, Signal::SIGTSTP])
-    else {
-        return Err(io::ErrorKind::NotFound.into());
-    };
+    let Some(parent) = getppid() else { return Err(io::ErrorKind::NotFound.into()) };
+    let stop_signals = [Signal::SIGTTIN, Signal::SIGTTOU, Signal::SIGTSTP];
     let mut interrupts = Interrupts::new([Signal::SIGINT as i32])?;
-    let mut stopped = Signals::new(stops.map(|signal| signal as i32))?;
+    let mut received_stops = Signals::new(stop_signals.map(|signal| signal as i32))?;
+
     // Only the main thread may handle SIGINT. If another thread handled it, the main thread could
     // send its final report before that handler had recorded the Ctrl-C. Therefore block all
     // signals before spawning the thread below, which inherits the mask.
     SigSet::all().thread_block()?;
     std::thread::Builder::new().spawn(move || {
-        let _never_fails = stops.into_iter().collect::<SigSet>().thread_unblock();
-        for signal in &mut stopped {
+        let _never_fails = stop_signals.into_iter().collect::<SigSet>().thread_unblock();
+        for signal in &mut received_stops {
             let _may_be_gone = if signal == Signal::SIGTSTP as i32 {
                 kill_current_process_group(process::Signal::CONT)
             } else {
@@ -69,8 +68,10 @@ fn listen() -> io::Result<()> {
         }
     })?;
     SigSet::from(Signal::SIGINT).thread_unblock()?;
+
     let parent = parent.as_raw_pid();
     let mut link = spawn::ready()?;
+    // Wait until `paxos` shuts down its end of the socket.
     io::copy(&mut link, &mut io::sink())?;
     // Report to the parent (`paxos`) whether Ctrl-C was pressed. Every SIGINT counts as Ctrl-C,
     // unless the parent sent it. Counting only signals from the terminal would not be enough: the

@@ -97,7 +97,8 @@ impl Child {
 
     /// Waits for the child to exit, and returns its status. Cancel safe.
     pub(crate) async fn wait(&self) -> u8 {
-        let _reaper_is_alive = self.status.clone().wait_for(Option::is_some).await.is_ok();
+        // This fails only if the reaper is gone, in which case the status below is `None`.
+        let _ = self.status.clone().wait_for(Option::is_some).await.is_ok();
         self.status().unwrap_or(Code::Internal.exit())
     }
 
@@ -119,7 +120,8 @@ pub(super) fn command(args: &[Vec<u8>]) -> Command {
 
 /// Reports that `program` could not be executed, and returns status 126 or 127 as a shell would.
 pub(crate) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
-    let (program, hint) = (printable(program), "check the program's path and its permissions");
+    let program = printable(program);
+    let hint = "check the program's path and its permissions";
     output::stderr(format!("paxos: cannot run \"{program}\": {error}; {hint}\n").as_bytes());
     if error.kind() == io::ErrorKind::NotFound { exit::NOT_FOUND } else { exit::NOT_RUNNABLE }
 }
@@ -130,16 +132,16 @@ pub(crate) fn cannot_run(program: &[u8], error: &io::Error) -> u8 {
 /// including the child. The exception is SIGHUP when this process is the session leader. A terminal
 /// hangup signals only the session leader, so that SIGHUP must be forwarded.
 pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender)) {
-    let is_shared = sender == Sender::Terminal
+    let went_to_group = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));
-    if is_shared && SUSPENDING.contains(&signal) {
+    if went_to_group && SUSPENDING.contains(&signal) {
         // The terminal sent a stop signal, such as Ctrl-Z, to the whole group. This process is
         // still running, because it has a handler for that signal. Suspend it explicitly, so that
         // the shell sees a stopped job and can resume it.
-        let _is_alive = kill_process(getpid(), Signal::STOP);
+        let _ = kill_process(getpid(), Signal::STOP);
     }
     let Some(child) = child else { return };
-    if !is_shared {
+    if !went_to_group {
         child.signal(signal);
     }
     // A suspended child must be resumed to handle the signal.

@@ -20,9 +20,9 @@ use std::io::{self, Seek, Write};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The initial and maximum delay before a failed command is retried. The delay doubles after each
-/// failure.
-const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// The delay before a failed command is first retried. It doubles after each further failure.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Stores the command's input in an unnamed file, so that the input is complete before the command
 /// starts. With a pipe, the command would read truncated input if `paxos` were killed while
@@ -89,14 +89,14 @@ async fn follow(
     running: &RefCell<Option<Child>>,
 ) -> Result<u8, Failure> {
     let mut mirror = Mirror::new(plan.keys.clone());
-    let mut left = plan.limit.unwrap_or(u64::MAX);
-    // `due` is when the next run is wanted, if one is. `pause` is the next retry delay, and
-    // `not_before` enforces the minimum interval between runs.
+    let mut runs_left = plan.limit.unwrap_or(u64::MAX);
+    // When the next run is wanted, or `None` if no run is pending.
     let mut due = None;
-    let mut pause = PAUSES.0;
+    let mut retry_delay = RETRY_DELAY_MIN;
     let mut has_run = false;
+    // Enforces the minimum interval between runs.
     let mut not_before = Instant::now();
-    while left > 0 {
+    while runs_left > 0 {
         let current = running.borrow().clone();
         let next_run = if current.is_none() { due.map(|due| not_before.max(due)) } else { None };
         let timer = OptionFuture::from(next_run.map(sleep_until));
@@ -123,19 +123,23 @@ async fn follow(
                 }
             }
         };
+
         running.replace(None);
-        (has_run, not_before) = (true, Instant::now() + plan.min_interval);
+        has_run = true;
+        not_before = Instant::now() + plan.min_interval;
         if status == 0 {
-            (left, pause) = (left - 1, PAUSES.0);
+            runs_left -= 1;
+            retry_delay = RETRY_DELAY_MIN;
         } else {
-            let delay = pause.max(plan.min_interval);
+            let delay = retry_delay.max(plan.min_interval);
             cluster
                 .warn(&format!(
                     "the command failed with {status}; retrying within {}",
                     rounded(delay)
                 ))
                 .await;
-            (due, pause) = (due.or(Some(Instant::now() + pause)), PAUSES.1.min(pause * 2));
+            due = due.or(Some(Instant::now() + retry_delay));
+            retry_delay = RETRY_DELAY_MAX.min(retry_delay * 2);
         }
     }
     Ok(0)

@@ -24,7 +24,7 @@ pub(super) enum Input {
 /// Sends the command's input, and forwards an interrupt if one occurs. A failure to send is
 /// ignored, because `relay_streams` detects a lost connection when it reads the command's output.
 pub(super) async fn feed(mut input: StreamInput, given: Input, interrupted: &Notify) {
-    let giving = async {
+    let sending = async {
         match given {
             Input::Nothing => {}
             Input::Value(value) => input.send(value).await?,
@@ -36,14 +36,14 @@ pub(super) async fn feed(mut input: StreamInput, given: Input, interrupted: &Not
         }
         input.end().await
     };
-    let gave = tokio::select! {
-        gave = giving => gave,
+    let sent = tokio::select! {
+        sent = sending => sent,
         () = interrupted.notified() => {
             let _may_be_closed = input.interrupt().await;
             return;
         }
     };
-    if gave.is_ok() {
+    if sent.is_ok() {
         interrupted.notified().await;
         let _may_be_closed = input.interrupt().await;
     }
@@ -55,8 +55,9 @@ pub(super) fn is_stdin_a_file() -> bool {
     fstat(std::io::stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file())
 }
 
-/// Reads the input of a batch. A node removes nothing on a last line without a line end, so a line
-/// feed is added at the end of a regular file.
+/// Reads the input of a batch. If the last line has no line feed, it may have been cut off, so a
+/// node does not let that line delete anything. A regular file is complete, so a line feed is
+/// appended to it.
 pub(super) fn batch_chunks() -> mpsc::Receiver<Bytes> {
     read_chunks(is_stdin_a_file())
 }
@@ -84,6 +85,7 @@ fn read_chunks(adds_line_feed: bool) -> mpsc::Receiver<Bytes> {
                 }
             };
             if adds_line_feed {
+                // The first chunk determines how the line feed is encoded.
                 ending.get_or_insert_with(|| line_feed(&chunk));
             }
             if chunks.blocking_send(chunk).is_err() {

@@ -208,12 +208,15 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
     let mut args = args.into_iter();
     while let Some(arg) = args.next() {
         if arg == b"--" || !arg.starts_with(b"-") {
-            operands += usize::from(verb.is_some());
+            if verb.is_some() {
+                operands += 1;
+            }
             verb = verb.or_else(|| grammar::verb(&arg));
             // In `lock NAME grep -F x`, the flag belongs to the program.
-            let is_program = |it: &VerbSpec| {
-                let own = if it.name == "elect" { 2 } else { it.operands.0 };
-                it.operands.1 == usize::MAX && operands > own
+            let is_program = |spec: &VerbSpec| {
+                let (operands_min, operands_max) = spec.operands;
+                let verb_operands = if spec.name == "elect" { 2 } else { operands_min };
+                operands_max == usize::MAX && operands > verb_operands
             };
             // Stop looking for connection flags at `--`, at an unknown verb, or at the program's
             // name.
@@ -224,26 +227,28 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
             }
             continue;
         }
-        // `glued` is the value in `--flag=value`.
-        let (name, glued) = match arg.iter().position(|&byte| byte == b'=') {
+
+        let (name, inline_value) = match arg.iter().position(|&byte| byte == b'=') {
             Some(at) => (arg[..at].to_vec(), Some(arg[at + 1..].to_vec())),
             None => (arg.clone(), None),
         };
-        let of_verb =
+        let verb_flag =
             verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS).find(|it| {
                 it.long.as_bytes() == name || it.short.is_some_and(|short| short.as_bytes() == name)
             });
         // In `leader transfer --to NODE`, the user means the next leader. Do not take that for the
         // connection flag, but leave it for the parser to reject.
-        let is_ours = matches!(&name[..], b"-F" | b"--socket" | b"--cluster")
+        let is_connection_flag = matches!(&name[..], b"-F" | b"--socket" | b"--cluster")
             || (name == b"--to" && verb.is_none_or(|verb| verb.name != "leader"));
-        if of_verb.is_some() || !is_ours {
-            let takes_next = glued.is_none() && of_verb.is_some_and(|flag| flag.value.is_some());
+        if verb_flag.is_some() || !is_connection_flag {
+            let takes_next =
+                inline_value.is_none() && verb_flag.is_some_and(|flag| flag.value.is_some());
             rest.push(arg);
             rest.extend(takes_next.then(|| args.next()).flatten());
             continue;
         }
-        let value = glued.or_else(|| args.next());
+
+        let value = inline_value.or_else(|| args.next());
         let flag = String::from_utf8_lossy(&name).into_owned();
         let value = value.filter(|value| !value.is_empty()).ok_or_else(|| {
             Failure::usage(
@@ -411,10 +416,13 @@ fn read_value(verb: &mut Verb) -> Result<(), Failure> {
 /// Runs `paxos node --config FILE`.
 fn run_node(args: &[Vec<u8>]) -> u8 {
     let supervised = args.last().is_some_and(|arg| arg == SUPERVISED.as_bytes());
-    let mut args = args[..args.len() - usize::from(supervised)].to_vec();
-    let all = args.len();
+    let mut args = args.to_vec();
+    if supervised {
+        args.pop();
+    }
+    let count_with_flag = args.len();
     args.retain(|arg| arg != b"--wait-for-keys");
-    let waits_for_keys = args.len() < all;
+    let waits_for_keys = args.len() < count_with_flag;
     let config = match &args[..] {
         [flag, path] if flag == b"--config" => Some(path.clone()),
         [arg] => arg.strip_prefix(b"--config=").map(<[u8]>::to_vec),

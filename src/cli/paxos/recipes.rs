@@ -89,7 +89,8 @@ impl Console for Terminal {
         1 << 30
     }
 
-    /// A pipe may be endless, and small keys need several times their size in memory.
+    /// Limits the memory for input from a pipe, which may be endless. The byte limit is not enough,
+    /// because small keys need several times their size in memory.
     fn import_memory_max(&self) -> Option<usize> {
         (!is_stdin_a_file()).then_some(512 << 20)
     }
@@ -184,7 +185,9 @@ pub(super) fn run(
             exit = command::run(&client, recipe, Style::Lines(format), &terminal) => exit?,
             () = output::stdout_closed(), if only_reads => exit::DONE,
         };
-        Ok(Some(terminal.exit.into_inner()).filter(|exit| *exit > 0).unwrap_or(exit))
+        // A signal or a failed write overrides the recipe's own exit status.
+        let terminal_exit = terminal.exit.into_inner();
+        Ok(if terminal_exit > 0 { terminal_exit } else { exit })
     });
     // Do not wait for blocking tasks, because a write to standard output may never complete.
     runtime.shutdown_background();

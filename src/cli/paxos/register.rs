@@ -121,7 +121,8 @@ async fn drain(
         }
     };
     let mut removal = pin!(removal.fuse());
-    let _continues_below = timeout(SIGNAL_DELAY_MAX, &mut removal).await;
+    // If this times out, the loop below continues the removal.
+    let _ = timeout(SIGNAL_DELAY_MAX, &mut removal).await;
     child::forward(Some(command), first);
     let mut deadline = Instant::now() + plan.drain_time;
     loop {
@@ -159,11 +160,11 @@ async fn keep(
     reaper: &Reaper,
     registrar: &mut Registrar,
 ) -> ! {
-    let Some(wanted) = &plan.check else { registrar.keep(cluster).await };
-    let mut result = check(reaper, wanted).await;
-    let next = async || {
-        sleep(wanted.1).await;
-        check(reaper, wanted).await
+    let Some(health_check) = &plan.check else { registrar.keep(cluster).await };
+    let mut result = check(reaper, health_check).await;
+    let next_check = async || {
+        sleep(health_check.1).await;
+        check(reaper, health_check).await
     };
     loop {
         if let Err(why) = &result {
@@ -173,14 +174,14 @@ async fn keep(
                 ))
                 .await;
             withdraw(cluster, registrar).await;
-            while next().await.is_err() {
+            while next_check().await.is_err() {
                 let _was_reported = registrar.withdraw(cluster).await;
             }
             cluster.notify("the check succeeded").await;
         }
         let failing = async {
             loop {
-                next().await?;
+                next_check().await?;
             }
         };
         result = tokio::select! {

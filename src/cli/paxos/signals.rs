@@ -47,9 +47,15 @@ pub(super) fn exit_on_sigterm_as_init() {
     }
 }
 
-/// A set of signals for which handlers are installed. Signals that a terminal can send also have an
-/// `Interrupts`, which records their senders.
-pub(crate) struct Signals(Vec<(Signal, unix::Signal, Option<Interrupts>)>);
+/// A set of signals for which handlers are installed.
+pub(crate) struct Signals(Vec<Handler>);
+
+struct Handler {
+    signal: Signal,
+    stream: unix::Signal,
+    /// Records who sent the signal. It is set only for signals that a terminal can send.
+    senders: Option<Interrupts>,
+}
 
 impl Signals {
     pub(crate) fn terminating() -> Result<Signals, Failure> {
@@ -70,13 +76,13 @@ impl Signals {
             // `Interrupts` installs a handler that records who sent the signal. Install it before
             // tokio's handler, so that the sender is already recorded when tokio wakes the task.
             let senders = OF_TERMINAL.contains(signal).then(|| Interrupts::new([signal.as_raw()]));
-            let caught = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
+            let stream = unix::signal(SignalKind::from_raw(signal.as_raw()))?;
             if *signal == Signal::INT {
                 paxos_ssh_controller::ctrl_c::listen();
             } else if *signal == Signal::TERM {
                 EXITS_ON_SIGTERM.store(false, Ordering::SeqCst);
             }
-            Ok((*signal, caught, senders.transpose()?))
+            Ok(Handler { signal: *signal, stream, senders: senders.transpose()? })
         };
         let caught: std::io::Result<_> = signals.iter().filter(is_wanted).map(catch).collect();
         caught.map(Signals).map_err(|error| {
@@ -96,13 +102,13 @@ impl Signals {
     }
 
     pub(crate) async fn next_with_sender(&mut self) -> (Signal, Sender) {
-        let at = std::future::poll_fn(|context| {
-            let came =
-                self.0.iter_mut().position(|(_, from, _)| from.poll_recv(context).is_ready());
-            came.map_or(Poll::Pending, Poll::Ready)
+        let index = std::future::poll_fn(|context| {
+            let ready =
+                self.0.iter_mut().position(|handler| handler.stream.poll_recv(context).is_ready());
+            ready.map_or(Poll::Pending, Poll::Ready)
         })
         .await;
-        let (signal, _, senders) = &mut self.0[at];
+        let Handler { signal, senders, .. } = &mut self.0[index];
         let last = senders.as_mut().and_then(|it| it.pending().last());
         let sender = match last.map(|origin| origin.process) {
             // A signal without a sending process comes from the kernel, on behalf of the terminal.

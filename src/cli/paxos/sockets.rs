@@ -38,13 +38,14 @@ pub(super) fn local_endpoints(wanted: Option<&str>) -> Result<Vec<NodeEndpoint>,
         }
         [found] => Ok(found.sockets.iter().cloned().map(NodeEndpoint::Socket).collect()),
         _ => {
-            let flag = |cluster: &InstalledCluster| match clusters
-                .iter()
-                .filter(|other| other.name == cluster.name)
-                .count()
-            {
-                1 => format!("--cluster {}", cluster.name),
-                _ => format!("--socket {}", cluster.sockets[0].display()),
+            let flag = |cluster: &InstalledCluster| {
+                let is_name_unique =
+                    clusters.iter().filter(|other| other.name == cluster.name).count() == 1;
+                if is_name_unique {
+                    format!("--cluster {}", cluster.name)
+                } else {
+                    format!("--socket {}", cluster.sockets[0].display())
+                }
             };
             let flags = Vec::from_iter(clusters.iter().map(flag)).join(", or ");
             Err(Failure::usage(

@@ -145,8 +145,8 @@ impl CommandResult {
     pub fn exit(&self) -> u8 {
         match self {
             CommandResult::Status(report) => report::status_exit(&report.health),
-            CommandResult::Response(both) => match &both.1 {
-                Response::Txn(result) if !result.succeeded => Code::ConditionFailed.exit(),
+            CommandResult::Response(exchange) => match &**exchange {
+                (_, Response::Txn(result)) if !result.succeeded => Code::ConditionFailed.exit(),
                 _ => 0,
             },
             CommandResult::Health(report) => report::health_exit(&report.health),
@@ -154,7 +154,7 @@ impl CommandResult {
             // `config diff` exits with 2 if there are changes. `paxos-ctl` uses the same status for
             // a deployment plan that has changes.
             CommandResult::SettingChanges { report, was_reloaded: false } => {
-                2 * u8::from(!report.changes.is_empty())
+                if report.changes.is_empty() { 0 } else { 2 }
             }
             _ => 0,
         }
@@ -175,7 +175,10 @@ impl CommandResult {
     fn to_table(&self) -> Bytes {
         let text = match self {
             CommandResult::Status(report) => report.to_table(),
-            CommandResult::Response(both) => return coordination::table(&both.0, &both.1).into(),
+            CommandResult::Response(exchange) => {
+                let (request, response) = &**exchange;
+                return coordination::table(request, response).into();
+            }
             CommandResult::Users(report, _) => report.to_table(),
             CommandResult::Short(_, line) => format!("{line}\n"),
             CommandResult::Health(report) => format!("{}\n", report.health),
@@ -315,7 +318,10 @@ fn write_result<M: SerializeMap>(
     let node_id = if in_batch { "node_id" } else { "id" };
     match result {
         CommandResult::Status(report) => write_status(report, node_id, map),
-        CommandResult::Response(both) => coordination::fields(&both.0, &both.1).write(map),
+        CommandResult::Response(exchange) => {
+            let (request, response) = &**exchange;
+            coordination::fields(request, response).write(map)
+        }
         CommandResult::Users(report, caller) => report.write_fields(caller, map),
         CommandResult::Short(fields, _) => fields.write(map),
         CommandResult::Health(report) => {

@@ -153,25 +153,27 @@ fn steps<'a>(
 }
 
 fn result_fields(txn: &Txn, succeeded: bool, results: &[OpResult]) -> Vec<Fields> {
-    let of = |op| Fields::default().with("op", op);
-    let all = |items: &[Item], has_values| Field::Items(items.to_vec(), has_values);
+    let fields_of_op = |op| Fields::default().with("op", op);
+    let item_list = |items: &[Item], has_values| Field::Items(items.to_vec(), has_values);
     let fields = steps(txn, succeeded, results).map(|step| match step {
-        (_, OpResult::Put { previous }) => {
-            of("put").with_some("previous", previous.as_ref().map(|item| item_fields(item, true)))
-        }
+        (_, OpResult::Put { previous }) => fields_of_op("put")
+            .with_some("previous", previous.as_ref().map(|item| item_fields(item, true))),
         (op, OpResult::Delete { count, previous }) => {
             let is_requested = matches!(op, Op::Delete { previous: true, .. });
-            let previous = is_requested.then(|| all(previous, true));
-            of("delete").with("deleted", *count).with_some("previous", previous)
+            let previous = is_requested.then(|| item_list(previous, true));
+            fields_of_op("delete").with("deleted", *count).with_some("previous", previous)
         }
-        (op, OpResult::Get(found)) => {
-            let items = all(&found.items, detail_of(op) == Detail::Values);
-            of("get").with("count", found.count).with("items", items).with("more", found.more)
+        (op, OpResult::Get(read)) => {
+            let items = item_list(&read.items, detail_of(op) == Detail::Values);
+            fields_of_op("get")
+                .with("count", read.count)
+                .with("items", items)
+                .with("more", read.more)
         }
         (op, OpResult::Txn { succeeded, results }) => {
-            let Op::Txn(nested) = op else { return of("txn") };
+            let Op::Txn(nested) = op else { return fields_of_op("txn") };
             let results = result_fields(nested, *succeeded, results);
-            of("txn").with("succeeded", *succeeded).with("results", results)
+            fields_of_op("txn").with("succeeded", *succeeded).with("results", results)
         }
     });
     fields.collect()
@@ -214,18 +216,19 @@ fn token(contender: &Contender, joined: &TxnResult) -> Option<u64> {
 /// Returns the JSON fields of a response, for example to a transaction or a lease request. The
 /// responses to plain reads and writes of keys are rendered in `answer.rs` instead.
 pub(super) fn fields(request: &Request, response: &Response) -> Fields {
-    let none = Fields::default();
+    let empty = Fields::default();
     match (request, response) {
-        (_, Response::Written { revision }) => none.with("revision", *revision),
+        (_, Response::Written { revision }) => empty.with("revision", *revision),
         (_, Response::Counted { count, revision }) => {
-            none.with("count", *count).with("revision", *revision)
+            empty.with("count", *count).with("revision", *revision)
         }
         (_, Response::Deleted { count, revision }) => {
-            none.with_some("deleted", *count).with("revision", *revision)
+            empty.with_some("deleted", *count).with("revision", *revision)
         }
         (Request::Txn { txn, .. }, Response::Txn(result)) => {
             let results = result.results.as_ref();
-            none.with("succeeded", result.succeeded)
+            empty
+                .with("succeeded", result.succeeded)
                 .with("revision", result.revision)
                 .with_some("results", results.map(|all| result_fields(txn, result.succeeded, all)))
         }
@@ -241,10 +244,10 @@ pub(super) fn fields(request: &Request, response: &Response) -> Fields {
         }
         (_, Response::Lease(lease)) => lease_fields(lease),
         (_, Response::Leases { leases, count }) => {
-            none.with("count", *count).with("leases", Field::Leases(leases.clone()))
+            empty.with("count", *count).with("leases", Field::Leases(leases.clone()))
         }
         (_, Response::Usage(usage)) => super::usage::fields(usage),
-        _ => none,
+        _ => empty,
     }
 }
 

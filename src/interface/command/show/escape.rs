@@ -77,12 +77,12 @@ fn without_control(text: &str, kept: &[char]) -> String {
 
 /// Escapes `bytes`, except for the characters that `shows` accepts.
 fn shown(bytes: &[u8], shows: impl Fn(char) -> bool) -> String {
-    let inner = bytes.trim_ascii();
-    let first = bytes.len() - bytes.trim_ascii_start().len();
+    let trimmed = bytes.trim_ascii();
+    let leading_bytes = bytes.len() - bytes.trim_ascii_start().len();
     let mut shown = String::with_capacity(bytes.len());
     // Leading and trailing whitespace would be invisible, so it is escaped.
-    escape(&bytes[..first], &mut shown);
-    for chunk in inner.utf8_chunks() {
+    escape(&bytes[..leading_bytes], &mut shown);
+    for chunk in trimmed.utf8_chunks() {
         for character in chunk.valid().chars() {
             if character != '\\' && shows(character) {
                 shown.push(character)
@@ -92,7 +92,7 @@ fn shown(bytes: &[u8], shows: impl Fn(char) -> bool) -> String {
         }
         escape(chunk.invalid(), &mut shown);
     }
-    escape(&bytes[first + inner.len()..], &mut shown);
+    escape(&bytes[leading_bytes + trimmed.len()..], &mut shown);
     shown
 }
 

@@ -98,9 +98,11 @@ impl HistoryTable {
             self.rows.insert(0, HEAD[..columns].iter().map(|&name| name.to_owned()).collect());
             self.widths = vec![0; columns];
         }
+        // The last column needs no padding, so its width stays 0.
         for row in &self.rows {
-            let padded = self.widths.iter_mut().zip(&row[..row.len() - 1]);
-            padded.for_each(|(width, cell)| *width = cell.chars().count().max(*width));
+            for (width, cell) in self.widths.iter_mut().zip(&row[..row.len() - 1]) {
+                *width = cell.chars().count().max(*width);
+            }
         }
         let line = |row: Vec<String>| {
             let cells = row.iter().zip(&self.widths).map(|(cell, &width)| format!("{cell:width$}"));

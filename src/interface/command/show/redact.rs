@@ -28,12 +28,12 @@ pub fn without_private_keys(text: &str) -> Cow<'_, str> {
     if !has_label && !text.contains(PEM_MARK) && !ENCODED_MARKS.iter().any(|it| text.contains(it)) {
         return Cow::Borrowed(text);
     }
+
     let mut kept = String::new();
     let mut rest = text;
-    // In each iteration, `label` is the text between a marker's opening dashes and `PEM_MARK`, such
-    // as `BEGIN OPENSSH `.
     let mut is_after_begin = false;
     while let Some((before, after)) = rest.split_once(PEM_MARK) {
+        // `label` is the text between the opening dashes and `PEM_MARK`, such as `BEGIN OPENSSH `.
         let (before, label) = before.rsplit_once("-----").unwrap_or((before, ""));
         // The text before an `END` line is the key itself, so it is dropped.
         if !label.starts_with("END") {
@@ -69,7 +69,7 @@ fn push_text(kept: &mut String, text: &str, is_after_begin: bool) {
     for chunk in text.split_inclusive(|c| !is_base64(c)) {
         // In a quoted string, the letter of an escape such as `\n` is not part of the next line.
         let is_escape = kept.ends_with('\\') && chunk.starts_with(['n', 'r', 't']);
-        let (escape, chunk) = chunk.split_at(usize::from(is_escape));
+        let (escape, chunk) = if is_escape { chunk.split_at(1) } else { ("", chunk) };
         let run = chunk.trim_end_matches(|c| !is_base64(c));
         kept.push_str(escape);
         if !run.is_empty() {

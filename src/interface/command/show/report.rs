@@ -366,7 +366,7 @@ impl StatusReport {
     /// Formats the report as human-readable text.
     pub fn to_table(&self) -> String {
         let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
-        let q = &self.quorum;
+        let quorum = &self.quorum;
         let mut rows = vec![
             ("cluster", format!("{} (id {})", self.cluster, or_dash(&self.cluster_id))),
             ("node", format!("{} (id {}), {}", self.node, self.id.0, roles(&self.roles))),
@@ -392,7 +392,7 @@ impl StatusReport {
                 "quorum",
                 format!(
                     "{} of {} acceptors reachable; phase 1 needs {}, phase 2 needs {}",
-                    q.reachable, q.acceptors, q.phase1, q.phase2
+                    quorum.reachable, quorum.acceptors, quorum.phase1, quorum.phase2
                 ),
             ),
         ];
@@ -415,21 +415,23 @@ impl StatusReport {
         }
         rows.extend(self.autopilot.as_ref().map(AutopilotReport::row));
         rows.extend(self.age_row());
+
         let mut text = String::new();
         for (name, value) in rows {
             let value = harmless(&value).replace('\n', "\n         ");
             text.push_str(&format!("{name:<9}{value}\n"));
         }
-        q.unreachable_members.iter().for_each(|member| text.push_str(&missing(member)));
+        quorum.unreachable_members.iter().for_each(|member| text.push_str(&missing(member)));
         text.push('\n');
         text.push_str(&members_table(&self.members));
         text
     }
 
     fn optional_rows(&self) -> Vec<(&'static str, String)> {
-        let keyed = self.bundle.as_ref().zip(self.certificates.as_ref());
+        let bundle_and_certificates = self.bundle.as_ref().zip(self.certificates.as_ref());
         let more = [
-            keyed.map(|(bundle, certificates)| ("certs", credentials(bundle, certificates))),
+            bundle_and_certificates
+                .map(|(bundle, certificates)| ("certs", credentials(bundle, certificates))),
             self.snapshot.as_ref().map(|snapshot| ("snapshot", self.snapshot_row(snapshot))),
             self.store.map(|store| ("store", store.to_text())),
         ];

@@ -77,7 +77,7 @@ impl TraceReport {
     /// Returns true if there are no events specific to this slot. Phase 1 messages do not count,
     /// because they cover all slots.
     pub fn is_empty(&self) -> bool {
-        !self.events.iter().any(|e| !matches!(e.what, What::Prepare | What::Promise))
+        self.events.iter().all(|event| matches!(event.what, What::Prepare | What::Promise))
     }
 
     /// Formats the report as human-readable text.
@@ -88,6 +88,7 @@ impl TraceReport {
         });
         let columns = Columns::for_names(names.collect::<BTreeSet<_>>());
         let mut text: String = self.events.iter().map(|event| event.to_line(columns)).collect();
+
         let TraceSummary { chosen, ballot, proposer, voters, proposals, learned } = &self.summary;
         let how = match (chosen, ballot, proposer) {
             (false, ..) => "not known to be chosen".to_owned(),
@@ -122,8 +123,7 @@ impl TraceReport {
 fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
     let mut proposals: Vec<ProposalReport> = Vec::new();
     let mut votes: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
-    // The time of the first proposal.
-    let mut begun = None;
+    let mut first_proposed_at = None;
     for event in events {
         let Some(ballot) = event.ballot else { continue };
         // Both the sender and the receiver record a message. Use either record, because the
@@ -135,7 +135,7 @@ fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
         };
         match event.what {
             What::Accept => {
-                begun.get_or_insert(event.at);
+                first_proposed_at.get_or_insert(event.at);
                 if !proposals.iter().any(|known| known.ballot == ballot) {
                     proposals.push(ProposalReport { ballot, proposer: sender.to_owned() });
                 }
@@ -144,29 +144,34 @@ fn summary(events: &[ProtocolEvent], quorum: usize) -> TraceSummary {
             _ => {}
         }
     }
+
     let learnings = || events.iter().filter(|event| event.what == What::Learned);
     let learned: Vec<LearnedReport> = learnings()
         .map(|event| LearnedReport {
             node: event.node.clone(),
-            after_seconds: begun.map(|begun| (event.at.0 as f64 - begun.0 as f64) / 1e6),
+            after_seconds: first_proposed_at
+                .map(|start| (event.at.0 as f64 - start.0 as f64) / 1e6),
         })
         .collect();
+
     // Find the ballot under which the slot was chosen. It is the lowest ballot with a quorum of
     // votes; any higher ballot only proposed the same value again.
     //
     // If events are missing, the trace may not show a quorum for any ballot. In that case, use the
     // ballot of the last vote before any node learned that the slot was chosen.
-    let whole = votes.iter().find(|(_, voters)| voters.len() >= quorum.max(1));
-    let known_at = learnings().next().map(|event| event.at);
-    let last = events.iter().rfind(|event| {
-        event.what == What::Accepted && known_at.is_some_and(|known_at| event.at <= known_at)
+    let with_quorum = votes.iter().find(|(_, voters)| voters.len() >= quorum.max(1));
+    let first_learned_at = learnings().next().map(|event| event.at);
+    let last_vote = events.iter().rfind(|event| {
+        event.what == What::Accepted && first_learned_at.is_some_and(|limit| event.at <= limit)
     });
-    let ballot = whole.map(|(ballot, _)| JsonId(*ballot)).or(last.and_then(|last| last.ballot));
-    let by = |ballot: &JsonId| proposals.iter().find(|proposal| proposal.ballot == *ballot);
-    let proposer = ballot.as_ref().and_then(by).map(|proposal| proposal.proposer.clone());
+    let ballot =
+        with_quorum.map(|(ballot, _)| JsonId(*ballot)).or(last_vote.and_then(|vote| vote.ballot));
+    let proposal_of =
+        |ballot: &JsonId| proposals.iter().find(|proposal| proposal.ballot == *ballot);
+    let proposer = ballot.as_ref().and_then(proposal_of).map(|proposal| proposal.proposer.clone());
     let voters = ballot.and_then(|ballot| votes.get(&ballot.0)).into_iter().flatten();
     TraceSummary {
-        chosen: whole.is_some() || !learned.is_empty(),
+        chosen: with_quorum.is_some() || !learned.is_empty(),
         ballot,
         proposer,
         voters: voters.map(|&voter| voter.to_owned()).collect(),

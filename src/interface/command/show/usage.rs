@@ -8,15 +8,16 @@ use paxos_ssh_core::store::usage::{QuotaUsage, Usage, UsagePart};
 /// Returns the row "(all others)", which totals the keys that none of the prefixes in `parts`
 /// covers. Returns `None` if there are no such keys.
 fn rest(Usage { total, parts, .. }: &Usage) -> Option<UsagePart> {
-    let left =
-        |of: fn(&UsagePart) -> u64| parts.iter().map(of).fold(of(total), u64::saturating_sub);
-    let keys = left(|it| it.keys);
-    let bytes = left(|it| it.bytes);
+    let uncovered = |field: fn(&UsagePart) -> u64| {
+        parts.iter().map(field).fold(field(total), u64::saturating_sub)
+    };
+    let keys = uncovered(|part| part.keys);
+    let bytes = uncovered(|part| part.bytes);
     (keys > 0).then(|| UsagePart { name: "(all others)".into(), keys, bytes })
 }
 
 pub(super) fn fields(usage: &Usage) -> Fields {
-    let of = |part: &UsagePart| {
+    let part_fields = |part: &UsagePart| {
         Fields::default()
             .with("prefix", part.name.clone())
             .with("keys", part.keys)
@@ -28,11 +29,12 @@ pub(super) fn fields(usage: &Usage) -> Fields {
             .with_some("bytes", quota.bytes)
             .with("bytes_max", quota.bytes_max)
     };
-    let leases =
-        usage.leases.map(|it| Fields::default().with("count", it.count).with("bytes", it.bytes));
-    of(&usage.total)
+    let leases = usage
+        .leases
+        .map(|leases| Fields::default().with("count", leases.count).with("bytes", leases.bytes));
+    part_fields(&usage.total)
         .with("revision", usage.revision)
-        .with("parts", usage.parts.iter().map(of).collect::<Vec<_>>())
+        .with("parts", usage.parts.iter().map(part_fields).collect::<Vec<_>>())
         .with("more", rest(usage).is_some())
         .with_some("leases", leases)
         .with("quotas", usage.quotas.iter().map(quota).collect::<Vec<_>>())

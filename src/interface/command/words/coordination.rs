@@ -252,6 +252,7 @@ pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
         None if args.has("--prefix") => KeyRange::Prefix(parse_prefix(start)?),
         None => KeyRange::Key(parse_key(start)?),
     };
+
     let command = command_after(args, 1)?;
     let runs_if_absent = args.has("--absent");
     if runs_if_absent && (command.is_empty() || !matches!(keys, KeyRange::Key(_))) {
@@ -279,7 +280,9 @@ pub(super) fn parse_watch(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
         let min_interval = args.duration("--min-interval")?.unwrap_or_default();
         let plan = FollowPlan { keys, runs_if_absent, limit, min_interval, command };
         return Ok(Recipe::Follow(plan).into());
-    } else if args.has("--min-interval") {
+    }
+
+    if args.has("--min-interval") {
         let hint = "add a command after --, or remove the flag";
         return Err(Failure::usage("--min-interval applies only to a watch with a command", hint));
     }
@@ -313,24 +316,25 @@ pub(super) fn command_after(
 }
 
 pub(super) fn parse_lease_verb(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
-    let word = operand(args, 0);
-    if args.has("--keep") && word != b"renew" {
+    let action = operand(args, 0);
+    if args.has("--keep") && action != b"renew" {
         return Err(Failure::usage(
             "--keep applies only to lease renew",
             paxos_hint!("usage: {}", "lease renew ID --keep"),
         ));
     }
-    let of_prune = ["--yes", "--user", "--with-keys"].into_iter().find(|flag| args.has(flag));
-    if word != b"prune"
-        && let Some(flag) = of_prune
+    let prune_flag = ["--yes", "--user", "--with-keys"].into_iter().find(|flag| args.has(flag));
+    if action != b"prune"
+        && let Some(flag) = prune_flag
     {
         return Err(Failure::usage(format!("{flag} applies only to lease prune"), "leave it out"));
     }
-    let of_grant = ["--note", "--id", "--lock", "--holders", "--value"];
-    if let Some(flag) = of_grant.into_iter().find(|flag| args.has(flag) && word != b"grant") {
+    let grant_flags = ["--note", "--id", "--lock", "--holders", "--value"];
+    if let Some(flag) = grant_flags.into_iter().find(|flag| args.has(flag) && action != b"grant") {
         return Err(Failure::usage(format!("{flag} applies only to lease grant"), "leave it out"));
     }
-    let request = match (word, args.operands.get(1)) {
+
+    let request = match (action, args.operands.get(1)) {
         (b"prune", ttl) if ttl.is_some() || args.has("--user") => return parse_prune(args),
         (b"grant", Some(ttl)) => parse_grant(args, parse_ttl(ttl, "the lease TTL")?)?,
         (b"renew", Some(id)) if args.has("--keep") => {
@@ -340,7 +344,7 @@ pub(super) fn parse_lease_verb(args: &Arguments<'_>) -> Result<RequestOrRecipe, 
         (b"revoke", Some(id)) => Request::RevokeLease(parse_lease(id)?),
         (b"show", Some(id)) => Request::ShowLease { id: parse_lease(id)?, keys: true },
         (b"list", None) => Request::ListLeases,
-        _ => return Err(unexpected_argument(&LEASE, word)),
+        _ => return Err(unexpected_argument(&LEASE, action)),
     };
     Ok(request.into())
 }
@@ -417,11 +421,8 @@ pub(super) fn parse_elect(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failu
 }
 
 fn parse_show(args: &Arguments<'_>, verb: &VerbSpec) -> Result<RequestOrRecipe, Failure> {
-    check_conflicts(args, "--show", &ACQUIRE_FLAGS).and(check_conflicts(
-        args,
-        "--show",
-        &["--observe", "--limit"],
-    ))?;
+    check_conflicts(args, "--show", &ACQUIRE_FLAGS)?;
+    check_conflicts(args, "--show", &["--observe", "--limit"])?;
     if let Some(more) = args.operands.get(1) {
         return Err(unexpected_argument(verb, more));
     }
@@ -447,15 +448,15 @@ fn parse_hold(
         let message = "--signal-group and --ignore-reload require a command";
         return Err(Failure::usage(message, "add a command after --, or remove these flags"));
     }
-    let usual = LockPlan::new(parse_key(operand(args, 0))?, value);
+    let defaults = LockPlan::new(parse_key(operand(args, 0))?, value);
     let exit = args.number("--conflict-exit-code", 0, CONFLICT_EXIT_MAX)?;
-    let exit = exit.and_then(|exit| u8::try_from(exit).ok()).unwrap_or(usual.conflict.exit);
+    let exit = exit.and_then(|exit| u8::try_from(exit).ok()).unwrap_or(defaults.conflict.exit);
     let lock = LockPlan {
         holders: args.number("--holders", 1, HOLDERS_MAX)?.unwrap_or(1),
         wait: args.duration("--wait")?,
         explains_wait: args.has("--timeout") && !args.has("--wait") && !args.has("--lease"),
         conflict: ExitBehavior { exit, is_quiet: args.has("--quiet") },
-        ..usual
+        ..defaults
     };
     lock.check()?;
     check_conflicts(args, "--lease", &["--ttl", "--at-least", "--note"])?;
@@ -498,17 +499,18 @@ fn path(word: &[u8]) -> PathBuf {
 /// Parses the arguments that `import --from-etcd` and `export --to-etcd` have in common.
 fn parse_etcd(args: &Arguments<'_>, endpoint: &[u8]) -> Result<EtcdSource, Failure> {
     let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
-    let pair = |one, other| match (args.value(one), args.value(other)) {
-        (Some(_), None) => Err(missing_flag(one, other)),
-        (None, Some(_)) => Err(missing_flag(other, one)),
-        (one, other) => Ok(one.zip(other)),
+    let both_or_neither = |first, second| match (args.value(first), args.value(second)) {
+        (Some(_), None) => Err(missing_flag(first, second)),
+        (None, Some(_)) => Err(missing_flag(second, first)),
+        (first, second) => Ok(first.zip(second)),
     };
     Ok(EtcdSource {
         endpoint: text(endpoint),
         prefix: parse_prefix(operand(args, 0))?,
         authorities: args.value("--cacert").map(path),
-        identity: pair("--cert", "--key")?.map(|(cert, key)| (path(cert), path(key))),
-        login: pair("--user", "--password-file")?.map(|(user, file)| (text(user), path(file))),
+        identity: both_or_neither("--cert", "--key")?.map(|(cert, key)| (path(cert), path(key))),
+        login: both_or_neither("--user", "--password-file")?
+            .map(|(user, file)| (text(user), path(file))),
         adds: false,
         is_dry_run: false,
         clients: None,
@@ -532,8 +534,8 @@ pub(super) fn parse_export(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
 pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     check_conflicts(args, "--from-etcd", &["--with-leased"])?;
     let Some(endpoint) = args.value("--from-etcd") else {
-        let mut of_etcd = ["--add", "--dry-run", "--client-certs"].into_iter().chain(ETCD_LOGIN);
-        return match of_etcd.find(|flag| args.has(flag)) {
+        let mut etcd_flags = ["--add", "--dry-run", "--client-certs"].into_iter().chain(ETCD_LOGIN);
+        return match etcd_flags.find(|flag| args.has(flag)) {
             Some(flag) => Err(missing_flag(flag, "--from-etcd")),
             None => match args.operands.first().filter(|word| *word != STDIN) {
                 Some(file) => Err(not_a_file(&IMPORT, file)),

@@ -1,6 +1,6 @@
 //! The grammar of the `paxos` command: the table of subcommands (*verbs*), and the first parsing
-//! pass, which separates the arguments into verb, flags and operands. `wire/words/help.rs`
-//! generates the help from this table, and `wire/words/request.rs` builds typed requests.
+//! pass, which separates ("sorts") the arguments into verb, flags and operands. `help.rs` generates
+//! the help from this table, and `line.rs` turns the sorted arguments into a typed command.
 //!
 //! The parser does not use clap, for two reasons:
 //!
@@ -96,6 +96,7 @@ pub const COMMON_FLAGS: &[FlagSpec] = &[
 
 /// Every verb, in the order of the command reference.
 pub const VERBS: &[VerbSpec] = &{
+    // This concatenates `FIRST_VERBS`, the data verbs and `LAST_VERBS` at compile time.
     const LAST_FROM: usize = FIRST_VERBS.len() + Kind::ALL.len();
     let mut verbs = [FIRST_VERBS[0]; LAST_FROM + LAST_VERBS.len()];
     let mut at = 0;
@@ -391,12 +392,12 @@ pub fn sort(args: &[Vec<u8>]) -> Result<Sorted, Failure> {
     sort_for(Reader::LocalCommand, args)
 }
 
-pub(super) fn sort_for(reader: Reader, all: &[Vec<u8>]) -> Result<Sorted, Failure> {
+pub(super) fn sort_for(reader: Reader, words: &[Vec<u8>]) -> Result<Sorted, Failure> {
     let mut sorted = Sorted { verb: None, flags: Vec::new(), operands: Vec::new() };
-    let mut args = all.iter();
+    let mut remaining = words.iter();
     // The number of operands before `--`, once that has been read.
     let mut before_dashes = None;
-    while let Some(word) = args.next() {
+    while let Some(word) = remaining.next() {
         // `--version` looks like a flag, but stands for the verb `version`.
         let is_verb = sorted.verb.is_none() && is_version_flag(word);
         let is_flag = before_dashes.is_none() && !is_verb && word.len() > 1 && word[0] == b'-';
@@ -404,7 +405,7 @@ pub(super) fn sort_for(reader: Reader, all: &[Vec<u8>]) -> Result<Sorted, Failur
             before_dashes = Some(sorted.operands.len());
         } else if is_flag {
             let (spec, attached) = find_flag(sorted.verb, word)?;
-            let value = flag_value(spec, attached, &mut args)?;
+            let value = flag_value(spec, attached, &mut remaining)?;
             if attached.is_none() {
                 check_not_a_flag(sorted.verb, spec, &value)?;
             }
@@ -416,28 +417,34 @@ pub(super) fn sort_for(reader: Reader, all: &[Vec<u8>]) -> Result<Sorted, Failur
             }
             sorted.flags.push((spec, value));
         } else if let Some(spec) = sorted.verb {
+            // A program that the verb runs, as in `lock NAME -- PROGRAM`, must follow `--`.
             let is_program = usage::own_operands(spec) == Some(sorted.operands.len());
             if is_program && before_dashes.is_none() && !sorted.has("--help") {
-                return Err(usage::missing_dashes(spec, all, all.len() - args.len() - 1));
+                let word_index = words.len() - remaining.len() - 1;
+                return Err(usage::missing_dashes(spec, words, word_index));
             }
             sorted.operands.push(word.clone());
         } else {
             sorted.verb = Some(named(word)?);
         }
     }
+
     check_selectors(&sorted, before_dashes == Some(0))?;
     if let Some(spec) = sorted.verb
         && !sorted.has("--help")
     {
         // ssh joins its arguments with spaces, so `--prefix ''` reaches the node as just
         // `--prefix`. Treat the missing operand as the empty string.
-        let is_switch =
+        let is_prefix_switch =
             |(flag, _): &(&FlagSpec, _)| flag.long == "--prefix" && flag.value.is_none();
-        let is_empty_prefix = sorted.operands.is_empty() && sorted.flags.iter().any(is_switch);
-        sorted.operands.extend(is_empty_prefix.then(Vec::new));
+        let is_empty_prefix =
+            sorted.operands.is_empty() && sorted.flags.iter().any(is_prefix_switch);
+        if is_empty_prefix {
+            sorted.operands.push(Vec::new());
+        }
         check_operands(spec, &sorted.operands)?;
         if let Some(before) = before_dashes {
-            usage::check_dashes(reader, all, &sorted, before)?;
+            usage::check_dashes(reader, words, &sorted, before)?;
         }
     }
     Ok(sorted)
@@ -476,6 +483,7 @@ fn find_flag<'w>(
             return Ok((spec, Some(rest)));
         }
     }
+
     let of = verb.map_or(String::new(), |verb| format!(" for `{}`", verb.name));
     let name = printable(name);
     let misplaced = misplaced_flag(verb, &name);
@@ -527,7 +535,8 @@ fn flag_value<'w>(
     }
 }
 
-/// Refuses a value that is itself a flag, which is what `--flag $UNSET` leaves.
+/// Refuses a value that is itself a flag. This happens in `--flag $UNSET --other`, where the shell
+/// removes the unset variable.
 fn check_not_a_flag(
     verb: Option<&'static VerbSpec>,
     flag: &FlagSpec,
@@ -535,9 +544,10 @@ fn check_not_a_flag(
 ) -> Result<(), Failure> {
     let Some(name) = flag.value else { return Ok(()) };
     let mut known = verb.map_or(&[][..], |verb| verb.flags).iter().chain(COMMON_FLAGS);
-    let is_next =
-        |it: &FlagSpec| it.short.into_iter().chain([it.long]).any(|it| it.as_bytes() == value);
-    let is_missing = !flag.takes_data() && (value == b"--" || known.any(is_next));
+    let matches_value = |spec: &FlagSpec| {
+        spec.short.into_iter().chain([spec.long]).any(|spelling| spelling.as_bytes() == value)
+    };
+    let is_missing = !flag.takes_data() && (value == b"--" || known.any(matches_value));
     if is_missing { Err(missing_value(flag.long, name)) } else { Ok(()) }
 }
 

@@ -65,15 +65,16 @@ pub(super) fn parse_history(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fai
     query.from = args.revision("--from-revision")?.map(Position::at);
     query.since_millis = args.duration("--since")?.map(|since| since.as_millis() as u64);
     query.user = args.value("--user").map(|user| String::from_utf8_lossy(user).into_owned());
-    (query.values, query.previous_values) = (args.has("--values"), args.has("--values"));
+    query.values = args.has("--values");
+    query.previous_values = query.values;
     let limit = args.number("--limit", 1, u64::MAX)?;
     Ok(Recipe::History(Box::new(HistoryPlan { query, limit })).into())
 }
 
 pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let prefix = args.value("--prefix").map(parse_prefix).transpose()?;
-    let names_keys = prefix.is_some() || args.has("--all");
-    let goal = match (args.operands.first(), args.revision("--to")?, names_keys) {
+    let selects_keys = prefix.is_some() || args.has("--all");
+    let goal = match (args.operands.first(), args.revision("--to")?, selects_keys) {
         (Some(word), None, _) => Goal::Revision(number(word, "a revision", 1, u64::MAX >> 1)?),
         (None, Some(revision), true) => Goal::To(revision),
         _ => {
@@ -81,10 +82,11 @@ pub(super) fn parse_undo(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failur
             return Err(Failure::usage(message, usage(&UNDO)));
         }
     };
+
     // An empty `--prefix` may come from an unset shell variable, so it requires `--all`.
-    let is_empty = prefix.as_ref().map(|prefix| prefix.is_empty());
+    let prefix_is_empty = prefix.as_ref().map(|prefix| prefix.is_empty());
     let prefix = prefix.unwrap_or_default();
-    match (goal, is_empty, args.has("--all")) {
+    match (goal, prefix_is_empty, args.has("--all")) {
         (Goal::To(revision), Some(true), false) => {
             let hint = paxos_hint!("to restore every key, run: {}", "undo --all --to {revision}");
             Err(Failure::usage(EMPTY_PREFIX, hint))

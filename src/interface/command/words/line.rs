@@ -45,10 +45,14 @@ pub(crate) fn parse_data_verb(kind: Kind, mut sorted: Sorted) -> Result<Verb, Fa
     }
     // Standard input has not been read yet. Parse with a placeholder, and then restore the `-`.
     let stdin = verb.input.filter(|input| sorted.operands[input.operand] == STDIN);
-    stdin.iter().for_each(|input| sorted.operands[input.operand] = input.placeholder.to_vec());
-    let meaning = (verb.parse)(&Arguments::from_cli(&sorted))?;
-    stdin.iter().for_each(|input| sorted.operands[input.operand] = STDIN.to_vec());
-    Ok(match meaning {
+    if let Some(input) = stdin {
+        sorted.operands[input.operand] = input.placeholder.to_vec();
+    }
+    let parsed = (verb.parse)(&Arguments::from_cli(&sorted))?;
+    if let Some(input) = stdin {
+        sorted.operands[input.operand] = STDIN.to_vec();
+    }
+    Ok(match parsed {
         RequestOrRecipe::Request(request) => {
             Verb::Data(DataCommand::new(request, sorted, stdin.is_some())?)
         }
@@ -92,7 +96,8 @@ fn parse_with_timeout(
     Ok(ParsedCommand { verb, timeout, format })
 }
 
-/// Returns whether the operand of `txn` is a single word, which no transaction is.
+/// Returns whether the operand of `txn` looks like a file name. The text of a transaction always
+/// contains a brace or whitespace.
 fn is_file_name(word: &[u8]) -> bool {
     !word.is_empty() && word != STDIN && !word.iter().any(|byte| b"{ \t\n".contains(byte))
 }

@@ -30,9 +30,13 @@ pub struct LogQuery {
 
 impl Default for LogQuery {
     fn default() -> LogQuery {
-        let protocol = false;
-        let follow = false;
-        LogQuery { lines: LOG_LINES_DEFAULT, protocol, grep: None, follow, node: None }
+        LogQuery {
+            lines: LOG_LINES_DEFAULT,
+            protocol: false,
+            grep: None,
+            follow: false,
+            node: None,
+        }
     }
 }
 

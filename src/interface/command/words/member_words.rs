@@ -16,8 +16,7 @@ const FLAGS: [&str; 5] = ["--id", "--address", "--to", "--phase1", "--phase2"];
 pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
     let operands: Vec<&[u8]> = sorted.operands.iter().map(Vec::as_slice).collect();
     let name = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
-    // `taken` lists the flags that the subcommand accepts.
-    let (taken, change): (&[&str], _) = match operands[..] {
+    let (allowed_flags, change): (&[&str], _) = match operands[..] {
         [] | [b"accept-log", _] => (&[], None),
         [b"add", node] => {
             let id = NodeId(number(required(sorted, "--id", "N")?, "--id", 1, u64::MAX)?);
@@ -44,7 +43,8 @@ pub(crate) fn parse(spec: &VerbSpec, sorted: &Sorted) -> Result<Verb, Failure> {
         }
         [word, ..] => return Err(unexpected_argument(spec, word)),
     };
-    let stray = FLAGS.iter().find(|flag| sorted.has(flag) && !taken.contains(flag));
+
+    let stray = FLAGS.iter().find(|flag| sorted.has(flag) && !allowed_flags.contains(flag));
     if let Some(flag) = stray {
         let message = format!("{flag} cannot be used with this subcommand");
         let hint = paxos_hint!("\"{}\" shows the flags of each subcommand", "help members");

@@ -45,13 +45,16 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
 
 pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let command = command_after(args, 2)?;
-    let line = args.value("--check");
+    let check_line = args.value("--check");
     let interval = args.duration("--check-every")?;
-    // There is "no check to run" if `--check` is blank, or if `--check-every` is given without it.
+    let lacks_check = match check_line {
+        Some(line) => line.trim_ascii().is_empty(),
+        None => interval.is_some(),
+    };
     if command.is_empty() {
         let hint = usage(&REGISTER);
         return Err(Failure::usage("missing command after -- for `register`", hint));
-    } else if line.map_or(interval.is_some(), |line| line.trim_ascii().is_empty()) {
+    } else if lacks_check {
         return Err(Failure::usage(
             "there is no check to run",
             "specify a command with --check LINE",
@@ -62,6 +65,7 @@ pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
             format!("give at least {CHECK_INTERVAL_MIN:?}"),
         ));
     }
+
     let drain_time = args.duration("--drain-time")?;
     let keeps_until_exit = args.has("--keep-until-exit");
     if keeps_until_exit && drain_time.is_some() {
@@ -71,12 +75,13 @@ pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
         let hint = "to keep the key while the command shuts down, use --keep-until-exit instead";
         return Err(Failure::usage("--drain-time must be greater than zero", hint));
     }
+
     let ttl = args.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
     let plan = RegisterPlan {
         key: parse_key(operand(args, 0))?,
         value: parse_value(operand(args, 1))?,
         ttl_seconds: ttl.unwrap_or(LOCK_TTL_SECONDS),
-        check: line.map(|line| (line.to_vec(), interval.unwrap_or(CHECK_INTERVAL))),
+        check: check_line.map(|line| (line.to_vec(), interval.unwrap_or(CHECK_INTERVAL))),
         keeps_until_exit,
         drain_time: drain_time.unwrap_or(DRAIN_TIME),
         command,

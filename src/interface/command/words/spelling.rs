@@ -1,4 +1,4 @@
-//! Converts a parsed command back to arguments, as the inverse of `wire/words/line.rs`. The local
+//! Converts a parsed command back to arguments, as the inverse of `line.rs`. The local
 //! `paxos` command needs this because it parses the user's input before forwarding it to a node.
 
 use super::data_command::DataCommand;

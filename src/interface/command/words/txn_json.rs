@@ -42,14 +42,14 @@ fn each<T>(
     name: &str,
     read: fn(&mut Object) -> Result<T, Failure>,
 ) -> Result<Vec<T>, Failure> {
-    let one = |(at, mut object): (usize, Object)| {
-        let read = read(&mut object).and_then(|read| object.end().map(|()| read));
-        read.map_err(|failure| Failure {
+    let parse_element = |(at, mut object): (usize, Object)| {
+        let parsed = read(&mut object).and_then(|value| object.end().map(|()| value));
+        parsed.map_err(|failure| Failure {
             message: format!("{name}[{at}]: {}", failure.message),
             ..failure
         })
     };
-    object.objects(name)?.into_iter().enumerate().map(one).collect()
+    object.objects(name)?.into_iter().enumerate().map(parse_element).collect()
 }
 
 fn keys(object: &mut Object) -> Result<KeyRange, Failure> {

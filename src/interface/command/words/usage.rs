@@ -1,5 +1,8 @@
-//! Checks that arguments fit one of a subcommand's usage lines: their number, that no selector is
-//! empty, and that a program follows `--`.
+//! Checks that the arguments fit one of a subcommand's usage lines, and builds the usage errors.
+//!
+//! Most of the checks catch an unset shell variable, which leaves an empty or a missing argument.
+//! The subcommands `lock`, `elect`, `watch` and `register` can run a *program*. It must follow
+//! `--`, as in `lock NAME -- ./job`. The operands before the program are the subcommand's *own*.
 
 use super::coordination::empty_command;
 use super::grammar::{self, Sorted, VerbSpec, forms};
@@ -25,16 +28,16 @@ pub(super) fn unexpected_argument(spec: &VerbSpec, word: &[u8]) -> Failure {
     let verb = spec.name;
     let word = printable(word);
     // An upper-case word in a usage line is a placeholder, and must not match literally.
-    let begins = |form: &&str| {
+    let begins_with_word = |form: &&str| {
         form.split(' ').next() == Some(&*word)
             && !word.contains(char::is_uppercase)
             && !word.is_empty()
     };
-    let own = spec.forms.iter().zip(forms(spec)).filter(|(form, _)| begins(form));
-    let own = Vec::from_iter(own.map(|(_, line)| line));
-    if !own.is_empty() {
+    let matching = spec.forms.iter().zip(forms(spec)).filter(|(form, _)| begins_with_word(form));
+    let matching = Vec::from_iter(matching.map(|(_, line)| line));
+    if !matching.is_empty() {
         let message = format!("wrong number of arguments for `{verb} {word}`");
-        return Failure::usage(message, listed(&own));
+        return Failure::usage(message, listed(&matching));
     }
     let hint = other_tools::subcommand(verb, &word).unwrap_or_else(|| usage(spec));
     Failure::usage(format!("unexpected argument \"{word}\" for `{verb}`"), hint)
@@ -57,27 +60,29 @@ pub(super) fn check_operands(spec: &VerbSpec, operands: &[Vec<u8>]) -> Result<()
             lookalike.unwrap_or_else(|| usage(spec)),
         ));
     }
+
     if let (["< FILE"], [file]) = (spec.forms, operands) {
         return Err(not_a_file(spec, file));
     }
     let failure = too_many(spec, &operands[most..]);
     let is_operator = |word: &Vec<u8>| matches!(&word[..], b"|" | b">" | b">>" | b"<" | b"&&");
     let no_shell = "a node has no shell, so put pipes and redirections outside the quotes of ssh";
-    let lookalike = lookalike
+    let specific_hint = lookalike
         .or_else(|| operands.iter().any(is_operator).then(|| no_shell.to_owned()))
         .or_else(|| other_tools::subcommand(spec.name, &printable(&operands[0])));
-    Err(Failure { hint: lookalike.unwrap_or_else(|| failure.hint.clone()), ..failure })
+    Err(Failure { hint: specific_hint.unwrap_or_else(|| failure.hint.clone()), ..failure })
 }
 
 pub(super) fn missing_value(flag: &str, placeholder: &str) -> Failure {
     Failure::usage(format!("missing value for {flag}"), format!("usage: {flag} {placeholder}"))
 }
 
-/// Refuses a selector that is given but empty, because it probably comes from an unset shell
-/// variable. A subcommand that has `--all` checks its own prefix.
+/// Refuses an empty *selector*: a flag value or a prefix that selects something, as opposed to the
+/// user's data. It probably comes from an unset shell variable. A subcommand that has `--all`
+/// checks its prefix itself.
 ///
-/// `is_from_client` means that `--` precedes all operands, which is how clients write requests.
-/// Their library calls may read with an empty prefix or user.
+/// `is_from_client` means that `--` precedes all operands, which is how client programs format a
+/// request. They may pass an empty prefix to `usage` and `top`, and an empty user to `history`.
 pub(super) fn check_selectors(sorted: &Sorted, is_from_client: bool) -> Result<(), Failure> {
     let verb = sorted.verb.map_or("", |spec| spec.name);
     for (flag, value) in &sorted.flags {
@@ -160,10 +165,11 @@ pub(super) fn own_operands(spec: &VerbSpec) -> Option<usize> {
     }
 }
 
-/// Returns the error for an operand too many that follows no `--`. `at` is its index in `args`.
+/// Returns the error for an extra operand, `args[at]`, that would be the program if `--` preceded
+/// it.
 ///
-/// If a program could start there, `lock NAME ./job --quiet` would take a flag away from the job,
-/// and `lock $UNSET nice ./job` would run the job under the lock `nice`.
+/// If `--` were optional, `lock NAME ./job --quiet` would take a flag away from the job, and
+/// `lock $UNSET nice ./job` would run the job under the lock `nice`.
 pub(super) fn missing_dashes(spec: &VerbSpec, args: &[Vec<u8>], at: usize) -> Failure {
     let (own, program) = args.split_at(at);
     let failure = too_many(spec, &program[..1]);
@@ -171,6 +177,8 @@ pub(super) fn missing_dashes(spec: &VerbSpec, args: &[Vec<u8>], at: usize) -> Fa
     if program.iter().any(|word| word == b"--") {
         return failure;
     }
+
+    // Suggest the same arguments with `--` inserted. The hint adds the verb back at the front.
     let mut words = Vec::from_iter(own.iter().map(Vec::as_slice));
     if let Some(verb_at) = words.iter().position(|word| grammar::verb(word).is_some()) {
         words.remove(verb_at);
@@ -197,26 +205,30 @@ pub(super) fn check_dashes(
     before: usize,
 ) -> Result<(), Failure> {
     let Some(spec) = sorted.verb else { return Ok(()) };
-    let Some(own) = own_operands(spec) else { return Ok(()) };
+    let Some(own_count) = own_operands(spec) else { return Ok(()) };
     let operands = &sorted.operands;
     let Some(word) = operands.get(before) else { return Err(empty_command()) };
-    if before == own {
+    if before == own_count {
         return Ok(());
     }
-    let runs_nothing = operands.len() <= own
+
+    // `--` is not in the program's position. That is an error, unless `word` cannot be a program.
+    let runs_nothing = operands.len() <= own_count
         && (reader == Reader::Server || WITHOUT_PROGRAM.iter().any(|flag| sorted.has(flag)));
     let is_empty_prefix = word.is_empty() && sorted.has("--prefix");
-    // The name of a program does not start with a dash.
-    if !(word.starts_with(b"-") || is_empty_prefix || runs_nothing) {
+    let may_be_program = !(word.starts_with(b"-") || is_empty_prefix || runs_nothing);
+    if may_be_program {
         let word = printable(word);
         return Err(Failure::usage(
             format!("missing argument before -- for `{}`; is a shell variable unset?", spec.name),
             format!("{}\nif \"{word}\" is not a program, put it before the --", usage(spec)),
         ));
     }
-    match operands.get(own) {
+
+    // If a program follows the subcommand's own operands, a second `--` must precede it.
+    match operands.get(own_count) {
         Some(word) if word != b"--" => {
-            Err(missing_dashes(spec, args, args.len() - (operands.len() - own)))
+            Err(missing_dashes(spec, args, args.len() - (operands.len() - own_count)))
         }
         _ => Ok(()),
     }

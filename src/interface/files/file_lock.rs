@@ -35,7 +35,7 @@ impl FileLock {
 impl Drop for FileLock {
     fn drop(&mut self) {
         // If unlocking fails, the lock is still released when the last descriptor is closed.
-        let _closed_next = self.0.unlock();
+        let _ = self.0.unlock();
     }
 }
 

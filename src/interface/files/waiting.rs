@@ -12,12 +12,12 @@ const FILE_NAME: &str = "waiting";
 /// Writes the reason to the file. Errors are ignored, because the file only adds detail to a
 /// client's error message.
 pub fn write(data_dir: &Path, why: &str) {
-    let _not_noted = fs::write(data_dir.join(FILE_NAME), why);
+    let _ = fs::write(data_dir.join(FILE_NAME), why);
 }
 
 /// Removes the file if it exists.
 pub fn remove(data_dir: &Path) {
-    let _none = fs::remove_file(data_dir.join(FILE_NAME));
+    let _ = fs::remove_file(data_dir.join(FILE_NAME));
 }
 
 /// Returns the reason recorded by the node that owns `socket`, if there is one.

@@ -4,15 +4,16 @@
 /// Looks for the cause of a parse error at `line`: first in that line and its neighbours, then in
 /// the indentation of earlier lines. Returns the mistake's line number and an explanation.
 pub fn find(text: &str, line: u64) -> Option<(u64, String)> {
-    let first = line.saturating_sub(1).max(1);
+    let first_near = line.saturating_sub(1).max(1);
     let lines = || text.split('\n').map(without_comment).zip(1..);
-    let near = lines().skip_while(|(_, number)| *number < first).take(3);
-    let found = near.filter_map(|(line, number)| Some((number, diagnose_line(line)?))).next();
+    let near = lines().skip_while(|(_, number)| *number < first_near).take(3);
+    let nearby_mistake =
+        near.filter_map(|(line, number)| Some((number, diagnose_line(line)?))).next();
     let indent = |line: &str| line[..line.len() - line.trim_start().len()].to_owned();
-    found.or_else(|| {
-        let before = lines().take_while(|(_, number)| *number < first);
-        let of_indent = |(line, number)| Some((number, special_space(&indent(line))?));
-        before.filter_map(of_indent).last()
+    nearby_mistake.or_else(|| {
+        let earlier = lines().take_while(|(_, number)| *number < first_near);
+        let diagnose_indent = |(line, number)| Some((number, special_space(&indent(line))?));
+        earlier.filter_map(diagnose_indent).last()
     })
 }
 

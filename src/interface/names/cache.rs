@@ -86,8 +86,10 @@ impl LookupCache {
             return Ok(running);
         }
         if names.len() >= NAMES_MAX && !names.contains_key(host) {
+            // Evict one name that has no lookup in progress.
             names.extract_if(.., |_, name| name.running.is_none()).next();
         }
+
         let (done, running) = watch::channel(None);
         let cache = self.clone();
         let name = host.to_owned();

@@ -154,20 +154,22 @@ fn start_getent(host: &str) -> io::Result<Option<Child>> {
 /// Returns the addresses that `getent` prints. Kills the process if it takes longer than `limit`.
 fn read_getent(mut getent: Child, port: u16, limit: Duration) -> io::Result<Vec<SocketAddr>> {
     let output = getent.stdout.take();
-    let (done, read) = sync_channel(1);
+    // Read on another thread, because a read from a pipe has no timeout.
+    let (sender, receiver) = sync_channel(1);
     let reader = std::thread::Builder::new().name("getent".into()).spawn(move || {
         let mut text = Vec::new();
         let read = output.map(|out| out.take(OUTPUT_BYTES_MAX).read_to_end(&mut text));
-        let _given_up = done.send(read.transpose().map(|_| text));
+        // Sending fails if the caller has timed out.
+        let _ = sender.send(read.transpose().map(|_| text));
     });
-    let late = || io::Error::other(format!("\"getent ahosts\" timed out after {limit:?}"));
-    let text = reader.and_then(|_| read.recv_timeout(limit).map_err(|_| late())?);
+    let timed_out = || io::Error::other(format!("\"getent ahosts\" timed out after {limit:?}"));
+    let text = reader.and_then(|_| receiver.recv_timeout(limit).map_err(|_| timed_out())?);
     if text.is_err() {
-        let _ended_already = getent.kill();
+        let _ = getent.kill();
     }
     // Ignore a failure of `wait`. Commands such as `paxos lock` reap all children of this process,
     // so `getent` may already have been reaped.
-    let _status = getent.wait();
+    let _ = getent.wait();
     let text = text?;
     let addresses = addresses(&String::from_utf8_lossy(&text), port);
     if addresses.is_empty() {

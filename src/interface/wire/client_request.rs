@@ -75,8 +75,9 @@ impl ClientRequest {
         self.request_id.is_some() || !self.writes()
     }
 
-    /// Returns whether this is a write that only its stored request id protects against a delayed
-    /// copy. This is false within a client session, which refuses writes that it has forgotten.
+    /// Returns whether the client should set `sent_after`. That is the case for a write with a
+    /// stored request id, because a delayed duplicate could arrive after the store has forgotten
+    /// the id. A client session needs no such protection: it refuses writes that it has forgotten.
     pub fn needs_date(&self) -> bool {
         self.request_id.as_deref().is_some_and(is_stored_id) && self.writes()
     }
@@ -107,13 +108,13 @@ pub fn is_stored_id(id: &str) -> bool {
 /// Converts a limit error to a failure. Keys, notes and values have messages of their own.
 fn too_long(error: LimitError) -> Failure {
     let LimitError::TooLong { what, bytes, bytes_max } = error else { return empty_key() };
-    let known = match what {
+    let specific = match what {
         "key" => check_key_length(bytes),
         "note" => check_note_length(bytes),
         "request" => Ok(()),
         _ => Err(large_value(&bytes.to_string())),
     };
-    known.err().unwrap_or_else(|| {
+    specific.err().unwrap_or_else(|| {
         let message = format!("the {what} has {bytes} bytes, more than {bytes_max}");
         let hint = format!("split it: a transaction is limited to {TXN_BYTES_MAX} bytes in total");
         Failure::new(Code::TooLarge, message, hint)

@@ -13,6 +13,9 @@
 //! else, a client runs a text command on an exec channel of the same connection.
 //!
 //! The server first sends a `Hello` frame, called the [`greeting`].
+//!
+//! The body of a request or a response is a version byte, a kind byte, and a MessagePack array of
+//! fields. Each `…Fields` struct below defines the array of one kind.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure};
@@ -45,7 +48,8 @@ const GET: u8 = 3;
 const LIST: u8 = 4;
 pub(crate) const ANY_REQUEST: u8 = 5;
 const POLL_WITH_CREDIT: u8 = 6;
-/// Only for a server whose greeting announces cluster version 8 or later.
+/// Any request, together with its `ClientRequest::sent_after`. It may be sent only to a server
+/// whose greeting announces cluster version 8 or later.
 pub(crate) const DATED_REQUEST: u8 = 7;
 
 // The kinds of responses. Kind 4 is retired.
@@ -248,7 +252,8 @@ fn millis(timeout: Duration) -> u32 {
     u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// Appends a complete frame with a page that another response to the same request will follow.
+/// Appends a complete frame with a page of watch events. The frame tells the client that another
+/// response to the same request will follow.
 pub fn put_continued(id: u64, page: &Events, out: &mut Vec<u8>) {
     put_frame(FrameKind::Answer, out, |out| {
         flat::encode(RPC_VERSION, CONTINUED_EVENTS, &EventsFields::of(id, page), out);
@@ -323,8 +328,8 @@ pub fn encode_framed(
             encode(RPC_VERSION, LIST, &fields, out);
         }
         // A request that has no dedicated format.
-        newer => {
-            let fields = AnyRequestFields(id, timeout, request_id, newer.clone());
+        other => {
+            let fields = AnyRequestFields(id, timeout, request_id, other.clone());
             encode(RPC_VERSION, ANY_REQUEST, &fields, out);
         }
     }

@@ -311,9 +311,10 @@ impl Failure {
     /// Parses a failure at the end of `text`, in the format of [`Failure::to_text`]. Returns `None`
     /// if the text does not end with a failure.
     pub fn from_text(text: &str) -> Option<Failure> {
-        let line = |start: &str| text.starts_with(start).then_some(0);
-        let last = |start: &str| text.rfind(&format!("\n{start}")).map(|at| at + 1);
-        let at = last(START).or_else(|| line(START))?;
+        // Find the last line that begins with `START`.
+        let first_line = |start: &str| text.starts_with(start).then_some(0);
+        let later_line = |start: &str| text.rfind(&format!("\n{start}")).map(|at| at + 1);
+        let at = later_line(START).or_else(|| first_line(START))?;
         let (head, hint) = text[at + START.len()..].split_once(&format!("\n{HINT}"))?;
         let (message, code) = head.strip_suffix(')')?.rsplit_once(" (")?;
         let hint = hint.trim_end();

@@ -1,7 +1,8 @@
 //! Reads the *candidates* of a lock or an election, which are the keys that form its queue.
 //!
-//! Other keys may lie under `NAME/` too, and a node cannot leave them out of a read. If they hide a
-//! part of the queue from a limited read, the names of all keys under `NAME/` are read instead.
+//! The candidates of the lock `NAME` have the prefix `NAME/`. Unrelated keys may have that prefix
+//! too, and a node cannot leave them out of a read. A read with a limit may therefore miss some
+//! candidates. In that case, a *scan* pages through all keys with the prefix instead.
 
 use super::watch::Pages;
 use super::{KvClient, txn};
@@ -15,7 +16,7 @@ use crate::wire::rpc::mismatch;
 /// The number of keys in each response of a scan. Their values are not read.
 const PAGE_KEYS: u64 = 8192;
 
-/// How often a scan is started, if its revision is compacted while it runs.
+/// The maximum number of attempts at a scan. A scan starts over if its revision is compacted.
 const SCANS_MAX: usize = 3;
 
 /// A part of a lock's queue.
@@ -143,7 +144,7 @@ async fn with_values(
         let known = items.len();
         let reads = keys[known..].iter().take(TXN_OPERATIONS_MAX).map(read).collect();
         let results = txn(cluster, Txn::of(reads)).await?.results.unwrap_or_default();
-        // The last results are empty if the response is full.
+        // If the response is full, its last results are empty. The next iteration reads them again.
         items.extend(results.into_iter().map_while(item_of));
         if items.len() == known {
             return Err(mismatch());

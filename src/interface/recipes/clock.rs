@@ -59,7 +59,11 @@ impl Moment {
     /// Sleeps until the time returned by `moment`. The function is called repeatedly, so the
     /// deadline can be extended during the sleep.
     pub async fn sleep_until(moment: impl Fn() -> Moment) {
-        while let Some(left) = Some(moment().left()).filter(|left| !left.is_zero()) {
+        loop {
+            let left = moment().left();
+            if left.is_zero() {
+                return;
+            }
             tokio::time::sleep(left.min(POLL_INTERVAL)).await;
         }
     }

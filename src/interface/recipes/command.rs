@@ -226,7 +226,7 @@ async fn hold(
         HeldLock::acquire(cluster, &plan.lock, plan.ttl_seconds, &note, console.stopped());
     let Some(mut holder) = acquired.await? else { return Ok(Code::Interrupted.exit()) };
     let token = holder.entry.shown().render(style.format());
-    let used = async {
+    let until_input_ends = async {
         if console.print(token).await {
             while console.read().await.is_some() {}
         }
@@ -235,7 +235,7 @@ async fn hold(
         biased;
         lost = holder.keep(cluster) => Err(lost),
         () = console.stopped() => Ok(Code::Interrupted.exit()),
-        () = used => Ok(0),
+        () = until_input_ends => Ok(0),
     };
     // If the connection was lost, the client may not have noticed, and may still act as the lock's
     // holder. In that case, do not release the lock. It is freed when its lease expires.
@@ -257,33 +257,36 @@ async fn watch(
     console: &dyn Console,
 ) -> Result<(), Failure> {
     let mut watching = Watching::open(cluster, plan).await?;
-    let mut left = plan.limit.unwrap_or(u64::MAX);
+    let mut events_left = plan.limit.unwrap_or(u64::MAX);
+    // Whether the watch is still listing the keys that existed at its start.
     let mut is_initial = plan.initial;
     // Include the cluster ID in the first line. A client that later resumes the watch can compare
     // IDs to detect that the cluster was replaced, for example by a restore.
     let mut cluster_id =
         if plan.progress { cluster.cluster_id().map(|id| id.to_string()) } else { None };
     let mut outage = None;
-    let mut delivered = None;
-    while left > 0 {
-        let report = |warning: Option<&str>| {
+    let mut delivered_revision = None;
+    while events_left > 0 {
+        let render_outage = |warning: Option<&str>| {
             let mut out = Vec::new();
-            if let Some(revision) = delivered {
+            if let Some(revision) = delivered_revision {
                 write_progress(&mut out, style, revision, None, warning);
             }
             out
         };
         let next = watching.next(cluster);
         let Batch { events, reached } =
-            reporting_outages(next, console, &mut outage, report).await?;
-        delivered = reached;
+            reporting_outages(next, console, &mut outage, render_outage).await?;
+        delivered_revision = reached;
+
         let mut out = Vec::new();
-        for (at, event) in (0..left).zip(&events) {
-            let next = events.get(at as usize + 1).map(|next| next.revision);
+        for (index, event) in (0..events_left).zip(&events) {
             // A client can resume after this event only if it is the last one of its revision.
-            let is_whole =
-                next.map_or(reached >= Some(event.revision), |next| next > event.revision);
-            let id = (is_whole && !is_initial).then_some(event.revision);
+            let ends_revision = match events.get(index as usize + 1) {
+                Some(following) => following.revision > event.revision,
+                None => reached >= Some(event.revision),
+            };
+            let id = (ends_revision && !is_initial).then_some(event.revision);
             style.write(
                 &mut out,
                 event_type(event),
@@ -296,12 +299,13 @@ async fn watch(
                 || event_row(event),
             );
         }
-        left = left.saturating_sub(events.len() as u64);
+        events_left = events_left.saturating_sub(events.len() as u64);
+
         // A progress line is needed only if no event of this batch carried a revision to resume at.
-        let is_news = events.is_empty() || is_initial;
+        let needs_progress = events.is_empty() || is_initial;
         if plan.progress
-            && is_news
-            && left > 0
+            && needs_progress
+            && events_left > 0
             && let Some(revision) = reached
         {
             write_progress(&mut out, style, revision, cluster_id.take(), outage.as_deref());
@@ -364,12 +368,12 @@ async fn observe(
     console: &dyn Console,
 ) -> Result<(), Failure> {
     let mut observer = Observer::new(name.clone());
-    let mut left = limit.unwrap_or(u64::MAX);
+    let mut lines_left = limit.unwrap_or(u64::MAX);
     let mut outage = None;
     // The name and the fields of the latest event. An outage is reported by repeating that event.
     let mut latest: Option<(&str, Fields)> = None;
-    while left > 0 {
-        let report = |warning: Option<&str>| {
+    while lines_left > 0 {
+        let render_outage = |warning: Option<&str>| {
             let mut out = Vec::new();
             if let Some((event, fields)) = &latest {
                 let fields = || fields.clone().with_some("warning", warning.map(str::to_owned));
@@ -378,7 +382,9 @@ async fn observe(
             out
         };
         let next = observer.next_or_vacancy(cluster);
-        let change = reporting_outages(next, console, &mut outage, report).await?;
+        // `change` is `None` if the leader is unchanged, and `Some(None)` if there is no leader.
+        let change = reporting_outages(next, console, &mut outage, render_outage).await?;
+
         let mut out = Vec::new();
         if change == Some(None) {
             latest = None;
@@ -387,7 +393,7 @@ async fn observe(
             let fields = || Fields::default().with("vacant", true);
             style.write(&mut out, "vacant", None, fields, || "\n".to_owned());
             latest = Some(("vacant", fields()));
-            left -= 1;
+            lines_left -= 1;
         } else if let Some(leader) = change.flatten() {
             let fields = || {
                 let named = Fields::default().with("key", leader.key.clone());
@@ -395,7 +401,7 @@ async fn observe(
             };
             style.write(&mut out, "leader", None, fields, || visible_value(&leader.value) + "\n");
             latest = Some(("leader", fields()));
-            left -= 1;
+            lines_left -= 1;
         }
         if !console.print(out.into()).await {
             break;
@@ -413,16 +419,17 @@ async fn export(
 ) -> Result<(), Failure> {
     let mut pages = Pages::new(KeyRange::Prefix(prefix.clone()), revision);
     let mut is_empty = true;
-    // An export that fails at once must not look like a file without keys. In JSON, its error is
-    // on standard output anyway, and the first line waits so that HTTP can send an error status.
-    let mut begin = EXPORT_BEGIN;
+    // Print the opening line first, so that an export that fails at once does not leave an empty
+    // file, which would look like an export without keys. JSON output includes the error anyway.
+    // There, the line is sent with the first page, so that HTTP can still send an error status.
+    let mut unsent_opening = EXPORT_BEGIN;
     if style.format() == Format::Table {
-        console.print(Bytes::from_static(std::mem::take(&mut begin))).await;
+        console.print(Bytes::from_static(std::mem::take(&mut unsent_opening))).await;
     }
     while let Some(items) = pages.next(cluster).await? {
         is_empty &= items.is_empty();
         let mut lines = export_lines(&items);
-        lines.splice(..0, std::mem::take(&mut begin).iter().copied());
+        lines.splice(..0, std::mem::take(&mut unsent_opening).iter().copied());
         if !console.print(lines.into()).await {
             return Ok(());
         }

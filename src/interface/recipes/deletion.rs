@@ -37,7 +37,8 @@ pub(super) async fn delete(
         // An undo is possible if the history still has this revision, and is not about to compact
         // it. `room` is the number of bytes by which the history can grow until then.
         let mut query = Lookback::new(keys.clone());
-        (query.from, query.last) = (Some(Position::at(revision)), Some(revision));
+        query.from = Some(Position::at(revision));
+        query.last = Some(revision);
         match page(cluster, &query).await {
             Ok(found) if found.room > 0 => {
                 let command = undo_command(revision, keys);
@@ -66,13 +67,13 @@ pub(super) async fn dry_run(
     let Some(OpResult::Get(found)) = result.results.and_then(|mut all| all.pop()) else {
         return Err(mismatch());
     };
-    let sample = found.items.iter().map(Item::bytes).sum::<usize>() as u64;
+    let sample_bytes = found.items.iter().map(Item::bytes).sum::<usize>() as u64;
     // The average memory that the deletion of one key takes in the history.
-    let each = sample / found.items.len().max(1) as u64 + CHANGE_OVERHEAD;
+    let bytes_per_key = sample_bytes / found.items.len().max(1) as u64 + CHANGE_OVERHEAD;
     let mut newest = Lookback::new(keys.clone());
     // Query the newest end of the history, only to learn its free capacity (`room`).
     newest.since_millis = Some(0);
-    let fits = each * found.count <= page(cluster, &newest).await?.room;
+    let fits = bytes_per_key * found.count <= page(cluster, &newest).await?.room;
     let line = match (found.count, fits) {
         (0, _) => "would delete 0".to_owned(),
         (count, true) => paxos_hint!("would delete {count}; {} could bring them back", "undo"),

@@ -47,9 +47,11 @@ impl Listing {
         let mut query = self.query.take().ok_or_else(mismatch)?;
         let mut found = page(cluster, &query).await;
         if !self.is_anchored && found.as_ref().is_err_and(|it| it.code == Code::Compacted) {
-            (query.from, self.first) = (None, None);
+            query.from = None;
+            self.first = None;
             found = page(cluster, &query).await;
         }
+
         let mut found = found?;
         found.first = *self.first.get_or_insert(found.first);
         self.more = found.changes.len() as u64 > self.left;

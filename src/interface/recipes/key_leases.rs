@@ -37,19 +37,19 @@ async fn read(
 /// Runs a [`Request::Get`], and includes the key's lease in the result.
 pub async fn get(cluster: &dyn KvClient, request: &Request) -> Result<CommandResult, Failure> {
     let Request::Get { key, consistency, at } = request else { return Err(mismatch()) };
-    let (revision, least) = match *at {
+    let (revision, min_revision) = match *at {
         At::Newest => (None, 0),
-        At::AtLeast(least) => (None, least),
+        At::AtLeast(min_revision) => (None, min_revision),
         At::Revision(revision) => (Some(revision), 0),
     };
     let range = RangeRead { revision, ..RangeRead::new(KeyRange::Key(key.clone())) };
     let (mut read_at, mut found) = read(cluster, range.clone(), *consistency).await?;
-    if read_at < least {
+    if read_at < min_revision {
         // A plain `get` waits for the minimum revision. Repeat the transaction afterwards to get
         // the lease.
         let plain = cluster.send(request.clone(), cluster.timeout()).await?;
         (read_at, found) = read(cluster, range, *consistency).await?;
-        if read_at < least {
+        if read_at < min_revision {
             return Ok(CommandResult::of(request.clone(), plain, false));
         }
     }
@@ -78,19 +78,22 @@ pub async fn of_page(
         ..RangeRead::new(KeyRange::Prefix(prefix.clone()))
     };
     let mut compacted = None;
+    // The number of the page's keys that have not been written since `revision`.
     let mut unchanged = 0;
     // One read usually covers the whole page. If it does not, the next read continues after the
     // last key returned, so the loop terminates.
     loop {
         let found = match read(cluster, range.clone(), Consistency::Local).await {
             // Retry once without a revision, which reads the current data.
-            Err(failure) if failure.code == Code::Compacted && range.revision.take().is_some() => {
+            Err(failure) if failure.code == Code::Compacted && range.revision.is_some() => {
+                range.revision = None;
                 compacted = Some(failure);
                 continue;
             }
             found => found?,
         };
         let (_, Items { items, more, .. }) = found;
+        // This is `None` once the read has reached the page's last key.
         range.after = items.last().map(|item| item.key.clone()).filter(|key| *key < last.key);
         for item in items.into_iter().filter(|it| it.revision <= revision && it.key <= last.key) {
             unchanged += 1;

@@ -123,7 +123,8 @@ impl HeldLease {
     /// Waits until the last renewal is less than half a TTL old, so that it is safe to start work.
     pub(crate) async fn fresh(&self) {
         let is_fresh = |sent: &Moment| sent.elapsed() < self.ttl() / 2;
-        let _the_sender_is_ours = self.renewals().wait_for(is_fresh).await.is_ok();
+        // This cannot fail, because `self` holds the sender.
+        let _ = self.renewals().wait_for(is_fresh).await.is_ok();
     }
 
     fn next_renewal(&self) -> Moment {

@@ -181,7 +181,7 @@ impl QueueEntry {
         plan: &LockPlan,
         until: Option<Moment>,
     ) -> Result<bool, Failure> {
-        let late = || async {
+        let deadline_passed = || async {
             match until {
                 Some(until) => Moment::sleep_until(|| until).await,
                 None => std::future::pending().await,
@@ -192,15 +192,16 @@ impl QueueEntry {
             None => self.join(cluster, until).await?,
         };
         self.origin = Origin::of(cluster);
+
         // Watches the keys ahead of this contender. The cursor starts with the contender's key as a
         // placeholder, which `set_keys` replaces before the first poll.
-        let mut before = WatchCursor::new(KeyRange::Key(self.key().clone()), false);
+        let mut cursor = WatchCursor::new(KeyRange::Key(self.key().clone()), false);
         let mut explains_wait = plan.explains_wait;
         let mut read = (self.contender.judge(&joined), joined.revision);
         loop {
             let (standing, revision) = read;
             self.own.skip_to(revision + 1, Origin::of(cluster));
-            before.skip_to(revision + 1, Origin::of(cluster));
+            cursor.skip_to(revision + 1, Origin::of(cluster));
             let keys = match standing {
                 Standing::Holds(token) => {
                     self.token = token;
@@ -221,19 +222,20 @@ impl QueueEntry {
             if std::mem::take(&mut explains_wait) {
                 cluster.notify(NO_LIMIT).await;
             }
+
             let reread = async {
-                before.set_keys(keys);
+                cursor.set_keys(keys);
                 // Each read scans the whole queue, so skip the changes that cannot free the lock.
                 let ahead: BTreeSet<&Bytes> = self.contender.keys_ahead().collect();
                 tokio::select! {
-                    moved = changed(cluster, &mut before, |it| ahead.contains(&it.key)) => moved?,
+                    moved = changed(cluster, &mut cursor, |it| ahead.contains(&it.key)) => moved?,
                     moved = changed(cluster, &mut self.own, |_| true) => moved?,
                 };
                 self.read_standing(&Retrying(cluster)).await
             };
             read = tokio::select! {
                 biased;
-                () = late() => return Err(not_acquired(plan)),
+                () = deadline_passed() => return Err(not_acquired(plan)),
                 reread = reread => reread?,
             };
         }
@@ -255,8 +257,9 @@ impl QueueEntry {
                 return if ended? { Ok(()) } else { Err(self.removed(cluster)) };
             }
         };
-        // A client that is tied to one node repeats the request at another node, where it must
-        // find its key in the same position.
+
+        // If the client is tied to one node, its user repeats the request at another node. Leave
+        // the key in the queue, so that the repeated request keeps its position.
         let is_late = until.is_some_and(|until| until.left().is_zero());
         if cluster.is_one_node() && is_transient(&failure) && !is_late {
             self.may_be_queued = false;
@@ -271,8 +274,8 @@ impl QueueEntry {
     /// Leaves the queue, and retries for the duration of a request timeout. If the contender has
     /// acquired the lock in the meantime, keeps its key and returns true instead.
     pub(crate) async fn leave(&mut self, cluster: &dyn KvClient) -> Result<bool, Failure> {
-        let left = self.leave_within(cluster, cluster.timeout()).await;
-        left.map_err(|failure| self.left_in_queue(&failure))
+        let result = self.leave_within(cluster, cluster.timeout()).await;
+        result.map_err(|failure| self.left_in_queue(&failure))
     }
 
     /// Leaves the queue after [`QueueEntry::take`] has failed or was cancelled, and retries through
@@ -280,7 +283,8 @@ impl QueueEntry {
     pub async fn keep_leaving(&mut self, cluster: &dyn KvClient) {
         if self.may_be_queued {
             let leaving = self.leave_within(cluster, LEAVE_TIMEOUT);
-            let _ends_with_its_lease = timeout(LEAVE_TIMEOUT, leaving).await;
+            // If this fails, the key is removed when its lease ends.
+            let _ = timeout(LEAVE_TIMEOUT, leaving).await;
         }
     }
 
@@ -453,7 +457,8 @@ impl HeldLock {
                 () = &mut stop => {
                     // Let the pending grant finish first, or the revocation could overtake it.
                     if let Ok(Ok((lease, _))) = timeout(CLEANUP_TIMEOUT, &mut attempt).await {
-                        let _ends_by_its_ttl = lease.revoke(cluster).await;
+                        // If this fails, the lease expires after its TTL.
+                        let _ = lease.revoke(cluster).await;
                     }
                     return Ok(None);
                 }
@@ -467,6 +472,7 @@ impl HeldLock {
                     continue;
                 }
             };
+
             let mut entry = QueueEntry { joined, ..QueueEntry::new(plan, lease.id) };
             let waiting = async {
                 let holds = entry.wait(cluster, plan, until).await?;
@@ -485,6 +491,7 @@ impl HeldLock {
             if waited == Some(Ok(true)) {
                 return Ok(Some(HeldLock { lease: lease.into(), entry, since: Moment::now() }));
             }
+
             arrival.revoke(cluster, &lease).await;
             match waited {
                 None => return Ok(None),
@@ -510,7 +517,11 @@ impl HeldLock {
     /// Releases the lock. If it has been held for less than `at_least`, the cluster keeps it locked
     /// for the remainder of that time.
     pub async fn release(self, cluster: &dyn KvClient, at_least: Duration) -> Result<(), Failure> {
-        while let Some(left) = Some(self.since.plus(at_least).left()).filter(|it| !it.is_zero()) {
+        loop {
+            let left = self.since.plus(at_least).left();
+            if left.is_zero() {
+                break;
+            }
             match txn(cluster, self.entry.contender.hold_for(whole_seconds(left))).await {
                 Ok(_) => break,
                 Err(failure) => {

@@ -104,13 +104,14 @@ impl Mirror {
             }
             Source::Following(cursor, events) => {
                 events.extend(cursor.next(cluster, self.wait).await?);
-                let whole = events.partition_point(|event| event.revision <= cursor.reached());
-                for event in events.drain(..whole) {
+                let complete_events =
+                    events.partition_point(|event| event.revision <= cursor.reached());
+                for event in events.drain(..complete_events) {
                     self.items.remove(&event.key);
                     self.items.extend(event.item.map(entry));
                 }
                 self.revision = Some(cursor.reached());
-                Ok(whole > 0)
+                Ok(complete_events > 0)
             }
         }
     }

@@ -50,10 +50,12 @@ impl Observer {
                 candidates::leader(&Retrying(cluster), &self.name).await?
             }
         };
-        let all = || WatchCursor::new(KeyRange::Prefix(lock_prefix(&self.name)), false);
-        self.changes.get_or_insert_with(all).skip_to(revision + 1, Origin::of(cluster));
-        let shown = |item: &Item| (item.create_revision, item.value.clone());
-        let is_new = self.last.as_ref().map(shown) != leader.as_ref().map(shown);
+        let new_cursor = || WatchCursor::new(KeyRange::Prefix(lock_prefix(&self.name)), false);
+        self.changes.get_or_insert_with(new_cursor).skip_to(revision + 1, Origin::of(cluster));
+
+        let token_and_value = |item: &Item| (item.create_revision, item.value.clone());
+        let is_new =
+            self.last.as_ref().map(token_and_value) != leader.as_ref().map(token_and_value);
         self.last.clone_from(&leader);
         Ok((is_new || is_first).then_some(leader))
     }

@@ -28,12 +28,14 @@ pub(super) async fn prune(
         let Response::Leases { leases, .. } = response.await? else { return Err(mismatch()) };
         let ids: Vec<LeaseId> = leases.iter().map(|lease| lease.id).collect();
         let Some(last) = ids.last() else { break };
-        (count, after) = (count + ids.len() as u64, Some(*last));
+        count += ids.len() as u64;
+        after = Some(*last);
         if is_confirmed {
             let revoking = futures::stream::iter(ids).map(|id| revoke(cluster, id));
             revoking.buffer_unordered(CONCURRENCY_MAX).try_collect::<()>().await?;
         }
     }
+
     let mut leases = format!("{count} {}", if count == 1 { "lease" } else { "leases" });
     leases.extend(filter.ttl_seconds.map(|seconds| format!(" of {seconds}s")));
     leases.extend(filter.user.iter().map(|user| format!(" of {}", visible(user.as_bytes()))));

@@ -82,23 +82,30 @@ impl Registrar {
         let mut put = Txn::of(vec![Op::put_with(&self.key, &self.value, lease)]);
         if self.has_put {
             // Write the key if it is absent, or else if it still has the revision in `replaces`.
-            let again =
-                |at| Txn { compares: vec![Compare::revision(&self.key, at)], ..put.clone() };
-            put.otherwise = Vec::from_iter(self.replaces.map(again).map(Op::Txn));
+            let put_if_revision = |revision| Txn {
+                compares: vec![Compare::revision(&self.key, revision)],
+                ..put.clone()
+            };
+            put.otherwise = Vec::from_iter(self.replaces.map(put_if_revision).map(Op::Txn));
             put.compares.push(Compare::absent(&self.key));
         } else {
             let found = Pages::new(KeyRange::Key(self.key.clone()), None).next(cluster).await?;
             self.replaces = found.into_iter().flatten().next().map(|item| item.revision);
         }
+
         // Set `has_put` before sending. If this future is dropped while it waits for the response,
         // the cluster may still apply the put.
         let had_put = std::mem::replace(&mut self.has_put, true);
         let result = txn(cluster, put).await;
-        self.replaces.take_if(|_| result.is_ok());
-        // If the first put has certainly failed, the next attempt counts as the first again.
-        self.has_put =
-            had_put || result.as_ref().err().is_none_or(|it| it.code == Code::UnknownOutcome);
-        self.reported.take_if(|_| result.is_ok());
+        match &result {
+            Ok(_) => {
+                self.replaces = None;
+                self.reported = None;
+            }
+            Err(failure) if failure.code == Code::UnknownOutcome => {}
+            // If the first put has certainly failed, the next attempt counts as the first again.
+            Err(_) => self.has_put = had_put,
+        }
         Ok(result?.revision)
     }
 

@@ -33,7 +33,8 @@ impl Allowance {
         Allowance { bytes_max, used: 0 }
     }
 
-    /// Counts one item at its size as text, where a control character takes up to six bytes.
+    /// Counts one item, whose key and value or other strings are `parts`, and fails if the limit is
+    /// exceeded. A control character counts as six bytes, the most that it takes when escaped.
     pub(super) fn spend(&mut self, parts: &[&[u8]]) -> Result<(), Failure> {
         let size = |part: &&[u8]| part.len() + 5 * part.iter().filter(|it| **it < b' ').count();
         self.used += ITEM_BYTES + parts.iter().map(size).sum::<usize>();
@@ -132,7 +133,8 @@ fn lacks_holders(leases: &[LeaseInfo]) -> bool {
     holders.map(LeaseHolder::bytes).sum::<usize>() >= HOLDERS_BYTES_MAX
 }
 
-/// Lists the leases that follow the last one that is described in full.
+/// Appends the remaining leases. Any leases at the end of the list whose holders the node has
+/// omitted are dropped first, and fetched again with their holders.
 async fn add_leases(
     cluster: &dyn KvClient,
     leases: &mut Vec<LeaseInfo>,

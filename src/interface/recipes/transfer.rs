@@ -2,7 +2,8 @@
 //! line. For an import, this module also validates the lines and writes the keys to the cluster.
 //!
 //! An export has one line per key, between the lines [`EXPORT_BEGIN`] and [`EXPORT_END`]. An import
-//! requires the end only after a beginning, so it also reads filtered and handwritten files.
+//! requires the closing line only if it has read the opening line. It can therefore detect a
+//! truncated export, and still accept filtered and handwritten files, which have neither line.
 
 use super::paced::Paced;
 use super::{KvClient, txn};
@@ -94,6 +95,7 @@ impl ImportParser {
             let hint = paxos_hint!("convert it, and import the result: {}", "export --from FILE");
             return Err(Failure::usage(message, hint));
         }
+
         let mut start = 0;
         for end in memchr::memchr_iter(b'\n', &text[searched..]) {
             self.parse_line(&text[start..searched + end])?;
@@ -220,15 +222,17 @@ impl Import {
         let checks = self.batches().map(|batch| check_permissions(cluster, batch));
         let checked = cluster.run_all(checks, drop).await;
         checked.map_err(|failure| self.stopped(0, failure))?;
+
         let mut written = 0;
         let mut revision = None;
         let writes = self.batches().map(|batch| write_batch(cluster, batch));
-        let count = |(keys, at): (u64, u64)| {
+        let on_written = |(keys, batch_revision): (u64, u64)| {
             written += keys;
-            revision = revision.max(Some(at));
+            revision = revision.max(Some(batch_revision));
         };
-        let result = cluster.run_all(writes, count).await;
+        let result = cluster.run_all(writes, on_written).await;
         result.map_err(|failure| self.stopped(written, failure))?;
+
         let mut line = format!("imported {written}");
         line.extend(revision.map(|revision| format!(", revision {revision}")));
         if self.skipped > 0 {

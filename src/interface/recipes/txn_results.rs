@@ -80,7 +80,7 @@ pub(super) async fn complete(
         return Err(applied_without_results(result, Code::Internal, "they are no longer kept"));
     };
     let after = result.revision;
-    let before = after.saturating_sub(wrote(results).into());
+    let before = if wrote(results) { after.saturating_sub(1) } else { after };
     let revisions = (before, after);
     let mut reader =
         Reader { cluster, consistency, allowance, revisions, written: Vec::new(), bytes: 0 };
@@ -178,7 +178,8 @@ impl Reader<'_> {
             }
             let bytes = std::mem::take(&mut self.bytes);
             // `further` is the total for all operations except the largest.
-            (largest, further) = (bytes.max(largest), further + bytes.min(largest));
+            further += bytes.min(largest);
+            largest = largest.max(bytes);
             if further > FURTHER_BYTES_MAX {
                 return Err(too_many_large_reads());
             }
@@ -192,7 +193,8 @@ impl Reader<'_> {
             return Ok(());
         }
         let mut rest = read.clone();
-        (rest.sort_by, rest.descending) = (SortBy::Key, false);
+        rest.sort_by = SortBy::Key;
+        rest.descending = false;
         // A read in ascending key order continues after its last item. For any other order, read
         // the whole range again and sort it here.
         if rest == *read {
@@ -223,14 +225,17 @@ impl Reader<'_> {
             read.revision = read.revision.or(Some(before));
             return self.all(read).await;
         }
-        let at = |revision| {
+
+        // Combine the unwritten keys from before the transaction with the written keys after it.
+        let whole_range_at = |revision| {
             let mut whole = read.clone();
-            (whole.revision, whole.limit) = (Some(revision), None);
+            whole.revision = Some(revision);
+            whole.limit = None;
             whole
         };
-        let mut items = self.all(at(before)).await?;
+        let mut items = self.all(whole_range_at(before)).await?;
         self.retain(&mut items, false);
-        let mut newer = self.all(at(after)).await?;
+        let mut newer = self.all(whole_range_at(after)).await?;
         self.retain(&mut newer, true);
         items.append(&mut newer);
         items.sort_by(|one, other| one.key.cmp(&other.key));

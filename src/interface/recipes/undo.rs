@@ -64,25 +64,29 @@ pub(super) async fn run(
 ) -> Result<CommandResult, Failure> {
     let cluster = &Paced::new(cluster);
     let undo = read(cluster, plan, console).await?;
-    let with = |outcome| undo.steps().iter().filter(move |(_, step)| step.verdict == outcome);
-    let changed: Vec<Bytes> = with(Verdict::Changed).map(|(key, _)| key.clone()).collect();
+    let steps_with = |verdict| undo.steps().iter().filter(move |(_, step)| step.verdict == verdict);
+    let changed: Vec<Bytes> = steps_with(Verdict::Changed).map(|(key, _)| key.clone()).collect();
     if !changed.is_empty() && !plan.skips_changed {
         return Err(conflict(&changed));
     }
+
     let parts = undo.parts();
     let mut tally = Tally::default();
-    for outcome in [Verdict::Done, Verdict::Leased, Verdict::Changed] {
-        with(outcome).for_each(|_| tally.count(outcome));
+    for verdict in [Verdict::Done, Verdict::Leased, Verdict::Changed] {
+        steps_with(verdict).for_each(|_| tally.count(verdict));
     }
+    // Between two transactions, the undo's own writes may push the old values out of the history.
     let must_save = parts.len() > 1 && plan.save.is_none() && undo.may_compact_its_source();
     if !plan.is_confirmed {
         parts.iter().for_each(|part| tally.add(part));
         return Ok(shown(plan, &undo, &tally, must_save));
-    } else if must_save {
+    }
+    if must_save {
         let message = "nothing was written: this undo could push the old values out of the \
             history, so an interruption would lose those not yet restored";
         return Err(Failure::usage(message, "add --save FILE"));
     }
+
     // Several transactions are not atomic, so check all permissions before the first write.
     if parts.len() > 1 {
         let checks: Vec<_> = parts.iter().map(|part| check_permissions(cluster, part)).collect();
@@ -96,16 +100,17 @@ pub(super) async fn run(
         let wanted = undo.steps().values().filter(is_kept).filter_map(|step| step.wanted.clone());
         console.save(path, export_lines(&wanted.collect::<Vec<_>>())).await?;
     }
+
     let total = parts.iter().map(|part| part.0.len()).sum();
     let writes = parts.into_iter().map(|part| write(cluster, part, plan.skips_changed));
-    let count = |written: Written| {
+    let on_written = |written: Written| {
         tally.changed += written.skipped;
         if written.revision.is_some() {
             tally.add(&written.part);
             tally.revision = tally.revision.max(written.revision);
         }
     };
-    let result = cluster.run_all(writes, count).await;
+    let result = cluster.run_all(writes, on_written).await;
     result.map_err(|failure| stopped(failure, tally.written(), total))?;
     Ok(shown(plan, &undo, &tally, false))
 }

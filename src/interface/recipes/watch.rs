@@ -90,7 +90,8 @@ impl Pages {
     /// Starts a read at `revision`, or at the latest revision if `revision` is `None`.
     pub fn new(keys: KeyRange, revision: Option<u64>) -> Pages {
         let mut read = RangeRead::new(keys);
-        (read.revision, read.limit) = (revision, Some(PAGE_KEYS));
+        read.revision = revision;
+        read.limit = Some(PAGE_KEYS);
         Pages {
             read: Some(read),
             revision: revision.unwrap_or_default(),
@@ -116,7 +117,9 @@ impl Pages {
         // The first page fixes the revision for all later pages.
         self.revision = *read.revision.get_or_insert(result.revision);
         read.after = found.items.last().map(|item| Bytes::copy_from_slice(&item.key));
-        self.read.take_if(|read| !found.more || read.after.is_none());
+        if !found.more || read.after.is_none() {
+            self.read = None;
+        }
         Ok(Some(found.items))
     }
 }

@@ -8,6 +8,8 @@
 //! * `agent_messages` parses the responses of an ssh-agent.
 //! * [`settings`] holds the limits and timeouts.
 //! * [`socket`] wraps the TCP socket underneath SSH.
+//! * [`shortcut`] writes small messages to a channel without waking its writer task.
+//! * [`when_woken`] skips polls of a future that has not been woken.
 
 mod agent_messages;
 pub mod client;

@@ -220,7 +220,8 @@ impl Settings {
             rekey_read_limit: LISTENER_REKEY_BYTES,
             rekey_time_limit: LISTENER_REKEY_TIME,
         };
-        (config.window_size, config.maximum_packet_size) = (WINDOW_BYTES, PACKET_BYTES);
+        config.window_size = WINDOW_BYTES;
+        config.maximum_packet_size = PACKET_BYTES;
         // russh's channel queues are unused, because the callbacks consume the data without
         // waiting.
         config.channel_buffer_size = 1;
@@ -235,7 +236,8 @@ impl Settings {
         config.max_auth_attempts = self.auth_attempts_max + ATTEMPTS_WITHOUT_KEY;
         // Disable russh's own timers. The kernel detects dead clients (see `keepalive.rs`), and the
         // login has a separate deadline.
-        (config.inactivity_timeout, config.keepalive_interval) = (None, None);
+        config.inactivity_timeout = None;
+        config.keepalive_interval = None;
         config.keepalive_max = 0;
         // russh applies this option only in its own accept loop, which the node does not use. The
         // node's accept loop therefore sets `TCP_NODELAY` on each socket.
@@ -264,12 +266,14 @@ impl Settings {
         let mut config = client::Config::default();
         config.client_id = ssh_id();
         config.limits = russh::Limits::new(self.rekey_bytes, self.rekey_bytes, REKEY_TIME);
-        (config.window_size, config.maximum_packet_size) = (window_size, PACKET_BYTES);
+        config.window_size = window_size;
+        config.maximum_packet_size = PACKET_BYTES;
         config.channel_buffer_size = OUTPUT_MESSAGES_MAX;
         // A host must present a certificate. Plain host keys are rejected.
         config.preferred = preferred(host_keys.clone(), host_keys);
         config.inactivity_timeout = Some(inactivity(keepalive, self.keepalive_max));
-        (config.keepalive_interval, config.keepalive_max) = (Some(keepalive), self.keepalive_max);
+        config.keepalive_interval = Some(keepalive);
+        config.keepalive_max = self.keepalive_max;
         config.nodelay = true;
         config
     }

@@ -68,7 +68,8 @@ thread_local! {
 pub struct Upload(Arc<Mutex<Option<Instant>>>);
 
 impl Upload {
-    /// Returns whether the kernel has accepted data within `period` that it had to refuse at first.
+    /// Returns whether data from the write buffer was sent within the last `period`. Data enters
+    /// that buffer only while the kernel's own buffer is full.
     pub fn has_advanced_within(&self, period: Duration) -> bool {
         let advanced = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         advanced.is_some_and(|at| at.elapsed() < period)
@@ -130,7 +131,7 @@ impl SocketControl {
 
     /// Starts reporting to `meter`. A connection keeps its first meter.
     pub fn report_to(&self, meter: Arc<dyn Meter>) {
-        let _has_a_meter = self.meter.set(meter);
+        let _ = self.meter.set(meter);
     }
 
     fn sent(&self, bytes: usize) {
@@ -280,7 +281,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
         self.read_ahead.resize(READ_AHEAD_BYTES, 0);
         let mut ahead = ReadBuf::new(&mut self.read_ahead);
         let read = Pin::new(&mut self.stream).poll_read(context, &mut ahead);
-        (self.read_from, self.read_to) = (0, ahead.filled().len());
+        self.read_from = 0;
+        self.read_to = ahead.filled().len();
         // Do this even if the read is pending or has failed, because it returns the spare buffer.
         self.copy_out(out);
         ready!(read)?;
@@ -326,20 +328,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     }
 
     fn poll_output(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let stuck = match self.poll_drain(context) {
+        let direct_write = match self.poll_drain(context) {
             Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
             Poll::Ready(Ok(())) => Pin::new(&mut self.stream).poll_write(context, bytes),
             Poll::Pending => Poll::Pending,
         };
         // If the stream accepts nothing at the moment, buffer the bytes and report them as written.
-        match stuck {
+        match direct_write {
             Poll::Pending if self.unsent_bytes() < self.unsent_max => {
                 return Poll::Ready(Ok(self.buffer(bytes)));
             }
             Poll::Ready(Ok(written)) => self.control.sent(written),
             _ => {}
         }
-        stuck
+        direct_write
     }
 }
 

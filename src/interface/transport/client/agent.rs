@@ -125,8 +125,9 @@ pub(crate) async fn authenticate(
         let comment = String::new();
         identities.insert(0, AgentIdentity::Certificate { certificate, comment });
     }
+
     // If every identity fails, report the first error.
-    let mut first = None;
+    let mut first_error = None;
     for identity in identities {
         let (outcome, presented) = match identity {
             AgentIdentity::Certificate { certificate, .. } => {
@@ -144,8 +145,9 @@ pub(crate) async fn authenticate(
         let outcome = outcome.map_err(|e| failed(e.to_string()));
         match outcome.and_then(|outcome| auth_result(outcome, target, presented)) {
             Ok(()) => return Ok(()),
-            Err(error) => _ = first.get_or_insert(error),
+            Err(error) => _ = first_error.get_or_insert(error),
         }
     }
-    Err(first.unwrap_or_else(|| failed("it does not hold the key (Ed25519 or ECDSA)".to_string())))
+    Err(first_error
+        .unwrap_or_else(|| failed("it does not hold the key (Ed25519 or ECDSA)".to_string())))
 }

@@ -69,7 +69,7 @@ impl Shared {
     /// Returns the host's disconnect message, if it sent one. Waits briefly, because russh reports
     /// the closed connection before it delivers the message.
     pub(super) async fn disconnect_message(&self) -> Option<String> {
-        let _silent = tokio::time::timeout(DISCONNECT_WAIT, self.closed.cancelled()).await;
+        let _ = tokio::time::timeout(DISCONNECT_WAIT, self.closed.cancelled()).await;
         self.disconnect_message.get().cloned()
     }
 
@@ -134,7 +134,7 @@ impl Callbacks {
         let expected = self.expected.clone();
         // Recording the first certificate is enough: russh requires the same certificate at each
         // re-key.
-        let _known = self.shared.host.set(DialledHost { certificate, expected, at: now });
+        let _ = self.shared.host.set(DialledHost { certificate, expected, at: now });
         Ok(())
     }
 
@@ -249,7 +249,7 @@ impl Handler for Callbacks {
     ) -> Result<(), russh::Error> {
         let text = match reason {
             DisconnectReason::ReceivedDisconnect(info) => {
-                let _first = self.shared.disconnect_message.set(info.message.clone());
+                let _ = self.shared.disconnect_message.set(info.message.clone());
                 info.message
             }
             DisconnectReason::Error(error) => error.to_string(),

@@ -215,7 +215,7 @@ impl DirectChannel {
     }
 
     pub async fn close(self) {
-        let _gone = self.write.close().await;
+        let _ = self.write.close().await;
     }
 }
 
@@ -252,13 +252,13 @@ impl ExecChannel {
     pub(super) fn new(raw: RawChannel, read: ChannelReadHalf, unread_max: usize) -> ExecChannel {
         let RawChannel { write, inbox } = raw;
         let (queue, input) = mpsc::channel(SEND_QUEUE);
-        // Cancelled when the receiver is dropped, which stops both tasks.
-        let unread = CancellationToken::new();
-        tokio::spawn(write_input(write, input, inbox.clone(), unread.clone()));
+        // Cancelling this token stops both tasks.
+        let receiver_dropped = CancellationToken::new();
+        tokio::spawn(write_input(write, input, inbox.clone(), receiver_dropped.clone()));
         let shared = Arc::clone(&inbox);
         let granting = async move { shared.grant_window(read, unread_max).await };
-        tokio::spawn(unread.clone().run_until_cancelled_owned(granting));
-        let receiver = ChannelReceiver { inbox, _open: Some(unread.drop_guard()) };
+        tokio::spawn(receiver_dropped.clone().run_until_cancelled_owned(granting));
+        let receiver = ChannelReceiver { inbox, _open: Some(receiver_dropped.drop_guard()) };
         ExecChannel { sender: ChannelSender { queue }, receiver }
     }
 
@@ -314,7 +314,7 @@ async fn write_input(
     write: ChannelWriteHalf<Msg>,
     mut input: mpsc::Receiver<Input>,
     inbox: Arc<Inbox>,
-    unread: CancellationToken,
+    receiver_dropped: CancellationToken,
 ) {
     let writing = async {
         // There is no timeout, because the channel's owner may stay idle indefinitely.
@@ -329,14 +329,15 @@ async fn write_input(
         write.eof().await
     };
     // If the channel closes while a write is waiting for window space, russh never wakes that
-    // write. So also wait for the inbox to report that the channel has closed.
+    // write. So also wait for the inbox to report that the channel has closed. The first branch
+    // never completes, because the channel must stay open for output after the input has ended.
     tokio::select! {
-        _ended = async { let _ended = writing.await; std::future::pending::<()>().await } => {}
+        () = async { let _ = writing.await; std::future::pending::<()>().await } => {}
         () = inbox.on_close.cancelled() => {}
-        () = unread.cancelled() => {}
+        () = receiver_dropped.cancelled() => {}
     }
     if inbox.lock().has_exited {
-        let _late = tokio::time::timeout(CLOSE_WAIT, inbox.on_close.cancelled()).await;
+        let _ = tokio::time::timeout(CLOSE_WAIT, inbox.on_close.cancelled()).await;
     }
-    let _gone = write.close().await;
+    let _ = write.close().await;
 }

@@ -59,7 +59,7 @@ pub(super) async fn open_stream(
             return stream.map(Stream::Dialled);
         }
         // `SILENCE` is not set if the caller has no other node to try.
-        let _has_no_other_node = SILENCE.try_with(|silence| silence.notify_one());
+        let _ = SILENCE.try_with(|silence| silence.notify_one());
         return connecting.await.map(Stream::Dialled);
     };
     // Wait if too many recent proxy commands for this node were abandoned during their login.
@@ -97,8 +97,8 @@ async fn connect(
         // If the DNS lookup for a pod fails, do not fall back to the last known address. The pod
         // may have been recreated, which gives it a new address.
         Some(service) => {
-            let own = look_up(host, limit, names::look_up(host, port));
-            connect_to_pod((&service, port), own, target).await
+            let pod_lookup = look_up(host, limit, names::look_up(host, port));
+            connect_to_pod((&service, port), pod_lookup, target).await
         }
         None => {
             let addresses = look_up(host, limit, names::look_up_or_cached(host, port)).await?;
@@ -112,8 +112,9 @@ async fn connect(
 fn service_of_pod(host: &str) -> Option<String> {
     let mut labels = host.splitn(3, '.');
     let pod = labels.next()?;
-    let set = labels.next()?;
-    pod.strip_prefix(set)?.strip_prefix('-')?.parse::<u32>().ok()?;
+    let stateful_set = labels.next()?;
+    // The pod's name must be the name of the StatefulSet, a dash and a number.
+    pod.strip_prefix(stateful_set)?.strip_prefix('-')?.parse::<u32>().ok()?;
     Some(match labels.next() {
         None => pod.to_owned(),
         Some(namespace) if !namespace.contains('.') => format!("{pod}.{namespace}.svc"),
@@ -131,17 +132,20 @@ fn service_of_pod(host: &str) -> Option<String> {
 /// attempt to finish. The caller's dial timeout limits the number of attempts.
 async fn connect_to_pod(
     service: (&str, u16),
-    own: impl Future<Output = Result<impl IntoIterator<Item = SocketAddr>, DialError>>,
+    pod_lookup: impl Future<Output = Result<impl IntoIterator<Item = SocketAddr>, DialError>>,
     target: &str,
 ) -> Result<TcpStream, DialError> {
     let service = tokio::time::timeout(SERVICE_LOOK_UP_MAX, names::look_up(service.0, service.1));
-    let (service, own) = tokio::join!(service, own);
+    let (service, pod) = tokio::join!(service, pod_lookup);
+    // If the Service's lookup has timed out or failed, it contributes no addresses.
     let mut addresses: VecDeque<SocketAddr> = service.into_iter().flatten().flatten().collect();
-    match own {
-        Ok(own) => addresses.extend(own),
+    match pod {
+        Ok(pod_addresses) => addresses.extend(pod_addresses),
         Err(error) if addresses.is_empty() => return Err(error),
-        Err(_not_published_yet) => {}
+        // The pod's name may not be in DNS yet. The Service's addresses are enough.
+        Err(_) => {}
     }
+
     let mut attempts = FuturesUnordered::new();
     loop {
         attempts.push(connect_any(addresses.clone(), target));
@@ -165,11 +169,11 @@ async fn look_up<T>(
     lookup: impl Future<Output = io::Result<T>>,
 ) -> Result<T, DialError> {
     let limit = limit.mul_f64(LOOK_UP_SHARE);
-    let silent = |_| {
+    let timed_out = |_| {
         let what = format!("name resolution timed out after {}", rounded(limit));
         Err(io::Error::new(io::ErrorKind::TimedOut, what))
     };
-    let lookup = tokio::time::timeout(limit, lookup).await.unwrap_or_else(silent);
+    let lookup = tokio::time::timeout(limit, lookup).await.unwrap_or_else(timed_out);
     lookup.map_err(|source| DialError::Resolve { host: host.to_owned(), source })
 }
 

@@ -248,9 +248,10 @@ async fn connect_and_log_in(
     let control = SocketControl::default();
     let deadline = tokio::time::Instant::now() + limit;
     let timeout = |stage| DialError::Timeout { target: target.clone(), stage, limit };
-    // Keep the terminal until the handshake is over. Otherwise the next login would prompt just
-    // before the caller abandons it.
-    let mut terminal = endpoint.by_way_of.as_ref().and_then(|_| TerminalLogin::new());
+
+    // A proxy command may prompt on the terminal. Keep the terminal until the handshake is over.
+    // Otherwise a parallel dial would start to prompt, just before the caller abandons that dial.
+    let mut terminal = if endpoint.by_way_of.is_some() { TerminalLogin::new() } else { None };
     let connecting = open_stream(dialler, endpoint, &target, limit, &mut terminal, stderr);
     let stream = tokio::time::timeout_at(deadline, connecting)
         .await
@@ -258,6 +259,7 @@ async fn connect_and_log_in(
     if dialler == Dialler::Peer {
         check_descriptor(&stream, &target)?;
     }
+
     // russh's connection task keeps running until its stream fails, even if this future is dropped.
     // So if the handshake does not complete, this guard aborts the stream to stop that task.
     let unfinished = control.abort_on_drop();
@@ -286,7 +288,7 @@ async fn handshake(
         Stream::Dialled(stream) => stream.peer_addr().ok(),
         Stream::Proxy(_) => None,
     };
-    let (config, behind) = match dialler {
+    let (config, write_behind_bytes) = match dialler {
         Dialler::Client => (settings.client(), CLIENT_WRITE_BEHIND_BYTES),
         Dialler::Peer => (settings.peer(), PEER_WRITE_BEHIND_BYTES),
     };
@@ -295,7 +297,7 @@ async fn handshake(
     let check = endpoint.check.clone();
     let revoked = revoked.cloned().unwrap_or_default();
     let callbacks = Callbacks { shared: shared.clone(), expected, check, revoked };
-    let socket = Socket::new(stream, behind, control.clone());
+    let socket = Socket::new(stream, write_behind_bytes, control.clone());
     let connected = russh::client::connect_stream(Arc::new(config), socket, callbacks).await;
     let mut handle = match connected {
         Ok(handle) => handle,
@@ -307,9 +309,11 @@ async fn handshake(
             });
         }
     };
+
+    // Offer the identities in order, until the host accepts one.
     let mut outcome = offer(dialler, &mut handle, identity, &target).await;
     for other in others {
-        let before = match outcome {
+        let previous_error = match outcome {
             Err(error @ (DialError::Denied { .. } | DialError::Agent { .. })) => error,
             Err(error) => return Err(error),
             Ok(()) => break,
@@ -324,7 +328,7 @@ async fn handshake(
             }
             _ => offer(dialler, &mut handle, other, &target).await,
         };
-        outcome = next.map_err(|error| combine_errors(before, error));
+        outcome = next.map_err(|error| combine_errors(previous_error, error));
     }
     outcome?;
     Ok(Connection { handle, shared, target, control: control.clone(), address })
@@ -459,13 +463,13 @@ impl Connection {
     /// Sends an SSH disconnect message. If this is not called, the connection closes once it and
     /// all of its channels are dropped.
     pub async fn close(&self) {
-        let _gone = self.handle.disconnect(Disconnect::ByApplication, "", "").await;
+        let _ = self.handle.disconnect(Disconnect::ByApplication, "", "").await;
     }
 
     /// Starts reporting this connection's traffic and key exchanges to `meter`.
     pub fn report_to(&self, meter: Arc<dyn Meter>) {
         self.control.report_to(Arc::clone(&meter));
-        let _has_a_meter = self.shared.meter.set(meter);
+        let _ = self.shared.meter.set(meter);
     }
 
     /// Sends a request containing `padding` and waits for the response, which confirms that the
@@ -526,7 +530,7 @@ impl Connection {
         if inbox.wait_accepted().await.map_err(gone)? {
             return Ok((RawChannel { write, inbox }, read));
         }
-        let _gone = write.close().await;
+        let _ = write.close().await;
         Err(ChannelError::Refused { target: self.target.clone(), what: request.to_string() })
     }
 }

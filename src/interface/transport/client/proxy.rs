@@ -74,15 +74,15 @@ impl StderrTail {
     pub async fn text(self) -> String {
         let Some(mut tail) = self.0 else { return String::new() };
         let end = async { while tail.changed().await.is_ok() {} };
-        let _still_open = tokio::time::timeout(STDERR_WAIT, end).await;
+        let _ = tokio::time::timeout(STDERR_WAIT, end).await;
         let text = String::from_utf8_lossy(&tail.borrow()).into_owned();
         one_line(&text.split_whitespace().collect::<Vec<_>>().join(" "))
     }
 }
 
 impl ProxyProcess {
-    /// Starts the proxy command for a host and port. At a terminal, also waits until the command
-    /// can no longer prompt, which its first output shows.
+    /// Starts the proxy command for a host and port. If this process has a terminal, also waits for
+    /// the command's first output, after which the command no longer prompts for a passphrase.
     ///
     /// A proxy that routes by the client's first bytes produces no output until it has seen them.
     /// The client's `version` line is therefore sent before the wait (RFC 4253, section 4.2). The
@@ -101,7 +101,7 @@ impl ProxyProcess {
                 let mut proxy = Self::start(args, target, Some(terminal), stderr)?;
                 let line = format!("{version}\r\n");
                 // If the command has exited, the handshake fails on reading its output.
-                let _has_exited = proxy.input.write_all(line.as_bytes()).await;
+                let _ = proxy.input.write_all(line.as_bytes()).await;
                 proxy.sent_ahead = line.len();
                 running = Some(proxy);
             }
@@ -154,9 +154,11 @@ impl ProxyProcess {
         let Some((_, output)) = &mut self.process else { return Poll::Ready(Ok(())) };
         let before = buf.filled().len();
         let read = Pin::new(output).poll_read(cx, buf);
-        if read.is_ready() && self.login.take().is_some() && buf.filled().len() > before {
+        // The first completed read ends the login, whether it yields output, EOF or an error.
+        let ends_login = read.is_ready() && self.login.take().is_some();
+        if ends_login && buf.filled().len() > before {
             // `NODE_REACHED` is not set if the caller has no other node to try.
-            let _has_no_other_node = NODE_REACHED.try_with(|reached| reached.notify_one());
+            let _ = NODE_REACHED.try_with(|reached| reached.notify_one());
         }
         read
     }

@@ -69,15 +69,22 @@ impl TerminalLogin {
     /// Returns `None` if this process has no controlling terminal, so that no login can prompt.
     pub fn new() -> Option<TerminalLogin> {
         let terminal = File::open("/dev/tty").ok()?;
-        let is_owner = false;
-        let needs_terminal = false;
-        Some(TerminalLogin { terminal, is_owner, needs_terminal, process: None, watchdog: None })
+        Some(TerminalLogin {
+            terminal,
+            is_owner: false,
+            needs_terminal: false,
+            process: None,
+            watchdog: None,
+        })
     }
 
     /// Returns whether the command may be started now. While the owner waits for a passphrase, no
     /// other login starts, because it would only be aborted, which the bastion's sshd penalises.
     pub fn may_start(&mut self) -> bool {
-        self.is_owner = self.is_owner || !IS_OWNED.swap(true, Ordering::SeqCst);
+        if !self.is_owner {
+            let was_owned = IS_OWNED.swap(true, Ordering::SeqCst);
+            self.is_owner = !was_owned;
+        }
         self.is_owner || !(self.needs_terminal || self.is_reading_secret())
     }
 
@@ -116,8 +123,8 @@ impl TerminalLogin {
         if poll(&mut readable, Some(&Timespec::default())).is_ok_and(|ready| ready > 0) {
             // The newline tells the watchdog script to exit without killing the login.
             if let Some(mut watchdog) = self.watchdog.take() {
-                let _has_exited = watchdog.stdin.as_mut().map(|input| input.write_all(b"\n"));
-                let _reaped_elsewhere = watchdog.wait();
+                let _ = watchdog.stdin.as_mut().map(|input| input.write_all(b"\n"));
+                let _ = watchdog.wait();
             }
             return Progress::Finished;
         }
@@ -130,22 +137,24 @@ impl TerminalLogin {
         if !matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_))) {
             return Progress::Running;
         }
-        let _has_exited = kill_process_group(pid, Signal::KILL);
+        let _ = kill_process_group(pid, Signal::KILL);
         self.needs_terminal = true;
         Progress::NeedsTerminal
     }
 
     /// Returns whether the terminal reads lines without showing them, as at a password prompt.
     fn is_reading_secret(&self) -> bool {
-        let both = LocalModes::ICANON | LocalModes::ECHO;
-        tcgetattr(&self.terminal).is_ok_and(|it| it.local_modes & both == LocalModes::ICANON)
+        tcgetattr(&self.terminal).is_ok_and(|modes| {
+            modes.local_modes.contains(LocalModes::ICANON)
+                && !modes.local_modes.contains(LocalModes::ECHO)
+        })
     }
 }
 
 impl Drop for TerminalLogin {
     fn drop(&mut self) {
         if let Some(mut watchdog) = self.watchdog.take() {
-            // This closes the script's input, so the script kills the unfinished login.
+            // `wait` closes the script's input, so the script kills the unfinished login.
             let has_prompted = watchdog.wait().is_ok_and(|status| status.success());
             if has_prompted
                 && self.is_reading_secret()
@@ -153,7 +162,7 @@ impl Drop for TerminalLogin {
             {
                 // `Flush` discards a half-typed passphrase, which the shell would otherwise get.
                 modes.local_modes |= LocalModes::ECHO;
-                let _is_gone = tcsetattr(&self.terminal, OptionalActions::Flush, &modes);
+                let _ = tcsetattr(&self.terminal, OptionalActions::Flush, &modes);
             }
         }
         if self.is_owner {

@@ -86,12 +86,12 @@ impl LoginAttempt {
         let Ok(mut supervisor) = supervise(pid, output, left) else { return };
         recent().push(self.clone());
         let reap = move || {
-            let _reaped_elsewhere = supervisor.wait();
+            let _ = supervisor.wait();
             drop(owner);
             recent().retain(|login| *login != self);
         };
-        let _killed_on_failure =
-            std::thread::Builder::new().name("unused-login".into()).spawn(reap);
+        // If the thread cannot start, `owner` is dropped, which kills the process.
+        let _ = std::thread::Builder::new().name("unused-login".into()).spawn(reap);
     }
 }
 

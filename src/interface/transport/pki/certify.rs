@@ -71,14 +71,14 @@ impl PersonGrant {
     pub fn of(certificate: &Certificate, cluster: &str) -> Option<PersonGrant> {
         let person = identity::person_principal("", cluster);
         let permission = identity::right_principal("", cluster);
-        let starting = |prefix| {
+        let principals_after = |prefix| {
             let all = certificate.valid_principals().iter();
             all.filter_map(move |principal| principal.strip_prefix(prefix))
         };
         let option = |name: &str| certificate.critical_options().get(name).cloned();
         Some(PersonGrant {
-            name: starting(person.as_str()).next()?.to_owned(),
-            rights: Rights::from_words(starting(permission.as_str())).ok()?,
+            name: principals_after(person.as_str()).next()?.to_owned(),
+            rights: Rights::from_words(principals_after(permission.as_str())).ok()?,
             source_addresses: option(SOURCE_ADDRESS),
             force_command: option(FORCE_COMMAND),
         })
@@ -91,8 +91,8 @@ impl PersonGrant {
         let covers_addresses = match (&self.source_addresses, &other.source_addresses) {
             (None, _) => true,
             (Some(_), None) => false,
-            (Some(own), Some(other)) => {
-                other.split(',').all(|it| own.split(',').any(|own| own == it))
+            (Some(allowed), Some(wanted)) => {
+                wanted.split(',').all(|address| allowed.split(',').any(|it| it == address))
             }
         };
         self.rights.covers(&other.rights)

@@ -242,7 +242,7 @@ impl Confined {
         };
         attempt().inspect_err(|_| {
             // The cleanup is best effort. The write error is the one to report.
-            let _left_behind = self.remove(&temporary);
+            let _ = self.remove(&temporary);
         })
     }
 

@@ -62,17 +62,19 @@ pub fn line_in_use(directory: &Confined) -> io::Result<Option<String>> {
         Ok(directory.read_optional(name)?.and_then(|bytes| String::from_utf8(bytes).ok()))
     };
     // Ignore a public key whose private key is missing, because the node could not use it.
-    let line =
+    let public_key_line =
         |name: &str| if directory.has(name)? { text(&format!("{name}.pub")) } else { Ok(None) };
-    let (line, next) = (line(NODE_KEY)?, line(NEXT_NODE_KEY)?);
+    let current = public_key_line(NODE_KEY)?;
+    let next = public_key_line(NEXT_NODE_KEY)?;
+
     let certificate = text(HOST_CERTIFICATE)?;
     let certificate = certificate.and_then(|text| Certificate::from_openssh(text.trim()).ok());
-    let is_for = |line: &String| {
+    let is_certified = |line: &String| {
         let key = PublicKey::from_openssh(line.trim()).ok();
         let certified = certificate.as_ref().map(Certificate::public_key);
         key.is_some_and(|key| Some(key.key_data()) == certified)
     };
-    Ok(next.filter(is_for).or(line))
+    Ok(next.filter(is_certified).or(current))
 }
 
 /// Generates the node's key if it does not exist, and returns the public key that is in use. This

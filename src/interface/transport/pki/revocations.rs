@@ -4,9 +4,10 @@
 //! 2011). A node refuses a bundle that lacks one of its revocations, and `paxos-ctl` replaces two
 //! bundles that have diverged with their union.
 //!
-//! Only the revocations of names have an order, because a node reads only the last line for a name.
-//! If two bundles have revoked the same name independently, neither line covers the other. The
-//! union then ends with a new line for that name, which stands for both.
+//! Each revocation is one *line* of a bundle. The order of the lines matters only for
+//! [revoked names](super::revoked_names), because a node enforces only the last line for a name. If
+//! two bundles have revoked the same name independently, neither line covers the other. The union
+//! then ends with a new line for that name, which stands for both.
 
 use super::bundle::{CaRole, fingerprint};
 use super::revoked_names::RevokedName;
@@ -62,21 +63,26 @@ pub fn merged_revocations(bundles: &[&Bundle]) -> Vec<Revocation> {
     for (index, bundle) in bundles.iter().enumerate() {
         for line in bundle.revocations.iter().filter_map(Revocation::as_name) {
             let history = names.entry(&line.name).or_default().entry(index).or_default();
-            history.signed.extend(Some(line).filter(|line| !line.is_from_merge()));
+            if !line.is_from_merge() {
+                history.signed.insert(line);
+            }
             history.last = Some(line);
         }
     }
+
     // Reuse a name's last line if the bundles that have all of its signed revocations agree on that
     // line. Otherwise derive a new line from all of them.
     let last_line = |(name, histories): (&&str, &BTreeMap<usize, NameHistory<'_>>)| {
-        let all: BTreeSet<_> = histories.values().flat_map(|it| it.signed.clone()).collect();
-        let complete = histories.values().filter(|it| it.signed == all);
-        match Vec::from_iter(complete.filter_map(|it| it.last).collect::<BTreeSet<_>>())[..] {
+        let all_signed: BTreeSet<_> = histories.values().flat_map(|it| it.signed.clone()).collect();
+        let complete = histories.values().filter(|it| it.signed == all_signed);
+        let candidates: BTreeSet<_> = complete.filter_map(|history| history.last).collect();
+        match Vec::from_iter(candidates)[..] {
             [last] => Revocation::Name(last.clone()),
-            _ => Revocation::Name(RevokedName::from_merge(name, all)),
+            _ => Revocation::Name(RevokedName::from_merge(name, all_signed)),
         }
     };
     let last_lines: Vec<Revocation> = names.iter().map(last_line).collect();
+
     // List all other lines once, and put the last lines at the end, where they take effect.
     let mut seen: HashSet<&Revocation> = last_lines.iter().collect();
     let others = bundles.iter().flat_map(|it| &it.revocations).filter(|line| seen.insert(line));

@@ -187,8 +187,8 @@ impl Rights {
         };
         self.admin
             || (!other.admin
-                && self.compacts >= other.compacts
-                && self.backs_up >= other.backs_up
+                && (self.compacts || !other.compacts)
+                && (self.backs_up || !other.backs_up)
                 && has_all(Access::Read)
                 && has_all(Access::Write))
     }
@@ -243,9 +243,12 @@ impl Rights {
     /// together. For example, grants for the prefixes `a` and `b` cover the range from `a` up to,
     /// but excluding, `c`.
     fn has_all(&self, access: Access, keys: KeyRange<&[u8]>) -> bool {
-        self.has(access, |grant| grant.covers(keys))
-            || matches!(keys, KeyRange::Between(start, end) if start < end
-                && self.ranges(access).is_some_and(|all| Scope::of(&all).covers(start, Some(end))))
+        if self.has(access, |grant| grant.covers(keys)) {
+            return true;
+        }
+        let KeyRange::Between(start, end) = keys else { return false };
+        start < end
+            && self.ranges(access).is_some_and(|all| Scope::of(&all).covers(start, Some(end)))
     }
 
     /// Returns the writable key ranges, or `None` if every key is writable.

@@ -253,9 +253,9 @@ pub fn fingerprint(key: &PublicKey) -> String {
 impl Bundle {
     /// Returns the keys of the CAs that have `role`, starting with the current CA.
     pub fn ca_keys(&self, role: CaRole) -> impl Iterator<Item = &PublicKey> {
-        let of =
-            move |stage| self.ca_keys.iter().filter(move |a| a.role == role && a.stage == stage);
-        CaStage::ALL.into_iter().flat_map(of).map(|ca| &ca.key)
+        let in_stage =
+            move |stage| self.ca_keys.iter().filter(move |ca| ca.role == role && ca.stage == stage);
+        CaStage::ALL.into_iter().flat_map(in_stage).map(|ca| &ca.key)
     }
 
     /// Returns the revocation that applies to a certificate's serial number or key ID, if there is
@@ -394,9 +394,7 @@ impl Bundle {
         let start = signed.find(SIGNATURE_START).ok_or(BundleError::Unsigned)?;
         let (text, signatures) = signed.split_at(start);
         let is_signed = signatures_in(signatures).iter().any(|signature| {
-            let signs =
-                |root: &&&PublicKey| root.verify(NAMESPACE, text.as_bytes(), signature).is_ok();
-            roots.iter().find(signs).is_some()
+            roots.iter().any(|root| root.verify(NAMESPACE, text.as_bytes(), signature).is_ok())
         });
         if !is_signed {
             let prints: Vec<_> = roots.iter().map(|root| fingerprint(root)).collect();
@@ -459,6 +457,7 @@ fn parse(text: &str) -> Result<Bundle, BundleError> {
             .map(|value| (number, value))
             .ok_or_else(|| malformed(number, format!("expected {name}")))
     };
+
     let (header, version) = HEADER.split_once(' ').expect("the header has two words");
     let (number, found) = field(header)?;
     if found != version {
@@ -476,6 +475,7 @@ fn parse(text: &str) -> Result<Bundle, BundleError> {
         .ok()
         .filter(|epoch| *epoch > 0)
         .ok_or_else(|| malformed(number, "the epoch must be a positive integer"))?;
+
     let mut bundle = Bundle {
         epoch,
         cluster: cluster.to_owned(),

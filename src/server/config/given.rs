@@ -227,9 +227,8 @@ fn value_of(definition: &Definition, text: &str) -> Result<Node, String> {
 
 /// Returns the names of the settings in `section`, or an empty list if there is no such section.
 fn section_keys(section: &str) -> Vec<&'static str> {
-    let part =
-        |definition: &&'static Definition| definition.key.strip_prefix(section)?.strip_prefix('.');
-    DEFINITIONS.iter().filter_map(|definition| part(&definition)).collect()
+    let keys = DEFINITIONS.iter().map(|definition| definition.key);
+    keys.filter_map(|key| key.strip_prefix(section)?.strip_prefix('.')).collect()
 }
 
 /// Returns the error message for an unknown key. `shown` formats the suggested setting's name.
@@ -247,10 +246,11 @@ fn unknown_key_error(key: &str, shown: impl Fn(&Definition) -> String) -> String
 /// else the setting with the most similar name.
 pub fn suggest_setting(key: &str) -> Option<&'static Definition> {
     let folded = key.to_lowercase().replace('-', "_");
-    let last = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
-    let part = last(&folded);
-    let mut elsewhere = DEFINITIONS.iter().filter(|definition| last(definition.key) == part);
-    match (elsewhere.next(), elsewhere.next()) {
+    let without_section = |key: &str| key.rsplit('.').next().unwrap_or_default().to_owned();
+    let bare_name = without_section(&folded);
+    let mut same_name =
+        DEFINITIONS.iter().filter(|definition| without_section(definition.key) == bare_name);
+    match (same_name.next(), same_name.next()) {
         (Some(definition), None) => Some(definition),
         _ => named(nearest(&folded, DEFINITIONS.iter().map(|definition| definition.key))?),
     }

@@ -312,27 +312,27 @@ fn has_whitespace(text: &str) -> bool {
 const NODE_FIELDS: [&str; 3] = ["name", "id", "address"];
 
 fn nodes(node: &Node, type_error: &dyn Fn(&str) -> String) -> Result<Vec<PeerHint>, String> {
-    let mut found: Vec<PeerHint> = Vec::new();
+    let mut peers: Vec<PeerHint> = Vec::new();
     let mut names = BTreeMap::new();
     let mut ids = BTreeMap::new();
     let mut addresses = BTreeMap::new();
-    for (at, item) in items(node).iter().enumerate() {
+    for (index, item) in items(node).iter().enumerate() {
         let peer = peer(item, type_error)?;
         // Each `insert` returns the index of an earlier node that has the same value.
         let earlier = [
-            names.insert(peer.name.clone(), at),
-            ids.insert(peer.id, at),
-            addresses.insert(peer.address.clone(), at),
+            names.insert(peer.name.clone(), index),
+            ids.insert(peer.id, index),
+            addresses.insert(peer.address.clone(), index),
         ];
-        if let Some(other) = earlier.into_iter().flatten().min().map(|at| &found[at]) {
+        if let Some(other) = earlier.into_iter().flatten().min().map(|index| &peers[index]) {
             return Err(format!(
                 "has {} and {} with the same name, id or address; give each node its own",
                 other.name, peer.name
             ));
         }
-        found.push(peer);
+        peers.push(peer);
     }
-    Ok(found)
+    Ok(peers)
 }
 
 fn peer(item: &Node, type_error: &dyn Fn(&str) -> String) -> Result<PeerHint, String> {
@@ -358,9 +358,9 @@ fn peer(item: &Node, type_error: &dyn Fn(&str) -> String) -> Result<PeerHint, St
             )),
         }
     };
-    let called = part("name")?;
-    let numbered = part("id")?;
-    let at = part("address")?;
+    let name_text = part("name")?;
+    let id_text = part("id")?;
+    let address_text = part("address")?;
     let invalid = |name: &str, text: &str, wanted: &str| {
         format!(
             "has a node with the invalid {name} {text:?} on line {}; expected {wanted}",
@@ -368,9 +368,10 @@ fn peer(item: &Node, type_error: &dyn Fn(&str) -> String) -> Result<PeerHint, St
         )
     };
     Ok(PeerHint {
-        name: name(called).ok_or_else(|| invalid("name", called, NAME))?,
-        id: id(numbered).ok_or_else(|| invalid("id", numbered, "a positive integer"))?,
-        address: host_port(at).ok_or_else(|| invalid("address", at, "HOST:PORT"))?,
+        name: name(name_text).ok_or_else(|| invalid("name", name_text, NAME))?,
+        id: id(id_text).ok_or_else(|| invalid("id", id_text, "a positive integer"))?,
+        address: host_port(address_text)
+            .ok_or_else(|| invalid("address", address_text, "HOST:PORT"))?,
     })
 }
 

@@ -238,6 +238,7 @@ impl LiveSettings {
                 return Err(error);
             }
         };
+
         let changes = changes(&before.loaded, &new);
         let loaded = merge(&before.loaded, new);
         if loaded.settings != before.loaded.settings
@@ -245,6 +246,7 @@ impl LiveSettings {
         {
             (node.apply)(&loaded.settings);
         }
+
         let listed = |reloads: bool| {
             let listed = changes.iter().filter(|change| change.definition.reloads == reloads);
             listed

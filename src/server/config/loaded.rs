@@ -71,7 +71,7 @@ impl Loaded {
     /// Returns the default settings. Settings that have no default are left empty.
     pub(super) fn defaults() -> Settings {
         let mut reader = Reader::new(RawSettings::default());
-        let _all_that_is_needed = reader.values();
+        let _missing = reader.values();
         reader.derive_defaults(None);
         reader.settings
     }
@@ -108,7 +108,8 @@ pub fn read_some(entries: &[Entry]) -> Result<BTreeMap<&'static str, String>, Ve
     let mut raw = RawSettings::default();
     raw.add_entries("", entries);
     let mut reader = Reader::new(raw);
-    let _not_among_these = reader.values();
+    // Required settings may be missing from a subset.
+    let _missing = reader.values();
     reader.derive_defaults(None);
     reader.check_consistency();
     let Reader { raw, mut settings } = reader;
@@ -154,11 +155,11 @@ const HTTP_PORT_OFFSET: u16 = 1000;
 /// from starting.
 fn default_http_address(settings: &Settings) -> SocketAddr {
     let listen = &settings.listen;
-    let local = listen.iter().map(|address| {
+    let loopback_ports = listen.iter().map(|address| {
         let address: Option<SocketAddr> = address.parse().ok();
         address.filter(|address| address.ip().is_loopback()).map(|address| address.port())
     });
-    let port = match local.collect::<Option<Vec<u16>>>().as_deref() {
+    let port = match loopback_ports.collect::<Option<Vec<u16>>>().as_deref() {
         Some([port, ..]) => {
             port.checked_add(HTTP_PORT_OFFSET).unwrap_or_else(|| port - HTTP_PORT_OFFSET)
         }
@@ -166,8 +167,8 @@ fn default_http_address(settings: &Settings) -> SocketAddr {
     };
     let nodes = settings.members.iter().chain(&settings.peers).map(|node| &node.address);
     let port_of = |address: &String| address.rsplit_once(':')?.1.parse::<u16>().ok();
-    let of_ssh: BTreeSet<u16> = listen.iter().chain(nodes).filter_map(port_of).collect();
-    let free = (port..=u16::MAX).find(|port| !of_ssh.contains(port));
+    let ssh_ports: BTreeSet<u16> = listen.iter().chain(nodes).filter_map(port_of).collect();
+    let free = (port..=u16::MAX).find(|port| !ssh_ports.contains(port));
     (Ipv4Addr::LOCALHOST, free.unwrap_or(port)).into()
 }
 
@@ -235,12 +236,12 @@ impl Reader {
 
     /// Fills in the defaults that are derived from other settings or from the available memory.
     fn derive_defaults(&mut self, memory: Option<u64>) {
-        let follows = Timeouts::from(self.settings.election_timeout);
+        let derived = Timeouts::from(self.settings.election_timeout);
         if !self.is_given("heartbeat_interval") {
-            self.settings.heartbeat_interval = follows.heartbeat;
+            self.settings.heartbeat_interval = derived.heartbeat;
         }
         if !self.is_given("request_timeout.max") {
-            self.settings.request_timeout.max = follows.request.max;
+            self.settings.request_timeout.max = derived.request.max;
         }
         if !self.is_given("http") {
             self.settings.http = Some(default_http_address(&self.settings));
@@ -266,6 +267,7 @@ impl Reader {
             }
             return;
         }
+
         let members = self.settings.members.clone();
         let Some(first) = members.first() else {
             // The list is either really empty or failed to parse. In the second case, an error has
@@ -275,18 +277,21 @@ impl Reader {
             }
             return;
         };
-        let called = |name: &str| members.iter().find(|member| member.name == name);
+        let member_named = |name: &str| members.iter().find(|member| member.name == name);
         let (me, name) = match (self.is_given("node"), host) {
             // The name failed to parse, and that error has already been reported.
             (true, _) if self.settings.node.is_empty() => return,
             (true, _) => {
                 let name = self.settings.node.clone();
-                (called(&name), format!("\"{name}\" (the value of node)"))
+                (member_named(&name), format!("\"{name}\" (the value of node)"))
             }
             // The host name may be fully qualified, so also try its first label.
             (false, Some(host)) => {
                 let label = host.split('.').next().unwrap_or_default();
-                (called(host).or_else(|| called(label)), format!("\"{host}\" (this host's name)"))
+                (
+                    member_named(host).or_else(|| member_named(label)),
+                    format!("\"{host}\" (this host's name)"),
+                )
             }
             // There is no host name during `paxos config check`, so check the file for the first
             // member.
@@ -339,19 +344,22 @@ impl Reader {
         if !self.raw.problems.is_empty() {
             return;
         }
-        let s = &self.settings;
-        let election = s.election_timeout;
-        let request = s.request_timeout;
-        let pause = s.ssh.redial_pause;
-        let least_silence = s.ssh.client_keepalive * 2;
-        let quorum = s.quorum;
-        let http = s.http.filter(|http| s.listen.iter().any(|listen| overlaps(*http, listen)));
-        let zone = &s.leader.zone;
-        let zones = &s.autopilot.zones;
+        let settings = &self.settings;
+        let election = settings.election_timeout;
+        let request = settings.request_timeout;
+        let pause = settings.ssh.redial_pause;
+        let least_silence = settings.ssh.client_keepalive * 2;
+        let quorum = settings.quorum;
+        let http_on_ssh_port = settings
+            .http
+            .filter(|http| settings.listen.iter().any(|listen| overlaps(*http, listen)));
+        let zone = &settings.leader.zone;
+        let zones = &settings.autopilot.zones;
         // Skip the check of `leader.zone` if `node` is empty. The settings then come from a
         // deployment inventory, and `autopilot.zones` has not been filled in yet.
         let knows_zone =
-            zone.is_empty() || s.node.is_empty() || zones.values().any(|it| it == zone);
+            zone.is_empty() || settings.node.is_empty() || zones.values().any(|it| it == zone);
+
         let rules = [
             (
                 knows_zone,
@@ -359,7 +367,7 @@ impl Reader {
                 format!("is {zone:?}, but autopilot.zones has no node there; add NODE=ZONE to it"),
             ),
             (
-                http.is_none(),
+                http_on_ssh_port.is_none(),
                 ["http", "listen"],
                 "uses the same port as the SSH server; choose another port, or set it to off"
                     .to_owned(),
@@ -370,12 +378,12 @@ impl Reader {
                 format!("is {:?}, above election_timeout.max, {:?}", election.min, election.max),
             ),
             (
-                s.heartbeat_interval * HEARTBEATS_PER_ELECTION_MIN <= election.min,
+                settings.heartbeat_interval * HEARTBEATS_PER_ELECTION_MIN <= election.min,
                 ["heartbeat_interval", "election_timeout.min"],
                 format!(
                     "is {:?}, above a third of election_timeout.min, {:?}: one late heartbeat \
                      would cause an election",
-                    s.heartbeat_interval, election.min
+                    settings.heartbeat_interval, election.min
                 ),
             ),
             (
@@ -389,12 +397,12 @@ impl Reader {
                 format!("is {:?}, above ssh.redial_pause.max, {:?}", pause.min, pause.max),
             ),
             (
-                least_silence <= s.ssh.client_timeout,
+                least_silence <= settings.ssh.client_timeout,
                 ["ssh.client_timeout", "ssh.client_keepalive"],
                 format!(
                     "is {:?}, below twice ssh.client_keepalive, {:?}: clients could not respond \
                      in time",
-                    s.ssh.client_timeout, s.ssh.client_keepalive
+                    settings.ssh.client_timeout, settings.ssh.client_keepalive
                 ),
             ),
             (

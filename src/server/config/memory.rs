@@ -76,17 +76,17 @@ fn cgroup_limit(root: &Path, line: &str) -> Option<u64> {
     let mut parts = line.splitn(3, ':').skip(1);
     let controllers = parts.next()?;
     let path = parts.next()?;
-    let (top, files): (_, &[&str]) = match controllers {
+    let (mount_point, files): (_, &[&str]) = match controllers {
         // An empty list of controllers means cgroup v2. The next arm is for cgroup v1.
         "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
-        of_first if of_first.split(',').any(|name| name == "memory") => {
+        names if names.split(',').any(|name| name == "memory") => {
             ("sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
         }
         _ => return None,
     };
     let path = Path::new(path.trim_start_matches('/'));
     let limit = |group: &Path, file: &&str| {
-        let text = fs::read_to_string(root.join(top).join(group).join(file)).ok()?;
+        let text = fs::read_to_string(root.join(mount_point).join(group).join(file)).ok()?;
         // "max" means no limit.
         text.trim().parse::<u64>().ok().filter(|bytes| *bytes < LIMIT_BYTES_MAX)
     };

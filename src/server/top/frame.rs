@@ -52,8 +52,9 @@ The first N contenders of a semaphore all hold it.";
 /// for a frame that is printed once, which has no shortcut bar.
 pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
     let mut buffer = Buffer::empty(area);
-    let body = area.height.saturating_sub(2 + u16::from(is_live));
-    let [title, summary, body, keys] = stacked(area, [1, 1, body, is_live.into()]);
+    let bar_height: u16 = if is_live { 1 } else { 0 };
+    let body_height = area.height.saturating_sub(2 + bar_height);
+    let [title, summary, body, bar] = stacked(area, [1, 1, body_height, bar_height]);
     draw_title(view, title, &mut buffer);
     health_line(view).render(summary, &mut buffer);
     match (&view.report.refused, view.query.tab) {
@@ -68,14 +69,18 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
         (None, Tab::Locks) => tabs::locks(view, body, &mut buffer),
         (None, Tab::Users) => tabs::users(view, body, &mut buffer),
     }
-    let key = |(key, what)| [Span::raw(key).bold(), Span::raw(format!(" {what}  ")).dim()];
+
+    // The bar at the bottom shows the shortcuts, or the prompt while the user types a prefix.
+    let shortcut_spans =
+        |(key, what)| [Span::raw(key).bold(), Span::raw(format!(" {what}  ")).dim()];
     let offered = match view.query.tab {
         _ if view.opened.is_some() => DETAIL_SHORTCUTS.to_vec(),
         Tab::Keys | Tab::Locks => [&SHORTCUTS[..SHORTCUTS.len() - 1], &LIST_SHORTCUTS].concat(),
         Tab::Overview | Tab::Protocol | Tab::Users => SHORTCUTS.to_vec(),
     };
-    let usual = || offered.into_iter().flat_map(key).collect();
-    view.typed.as_deref().map_or_else(usual, prompt).render(keys, &mut buffer);
+    let shortcuts = || offered.into_iter().flat_map(shortcut_spans).collect();
+    view.typed.as_deref().map_or_else(shortcuts, prompt).render(bar, &mut buffer);
+
     if view.shows_help {
         let help = Paragraph::new(HELP)
             .block(Block::bordered().title(" help ").padding(Padding::horizontal(1)));
@@ -95,7 +100,8 @@ pub(super) fn draw(view: &mut View, area: Rect, is_live: bool) -> Buffer {
 pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rect; N] {
     heights.map(|height| {
         let part = Rect { height: height.min(area.height), ..area };
-        (area.y, area.height) = (area.y + part.height, area.height - part.height);
+        area.y += part.height;
+        area.height -= part.height;
         part
     })
 }
@@ -104,6 +110,7 @@ pub(super) fn stacked<const N: usize>(mut area: Rect, heights: [u16; N]) -> [Rec
 pub(super) fn rows_to_print(view: &View, columns: u16) -> u16 {
     const OTHER_ROWS: usize = 24;
     let Report { protocol, keys, locks, users, .. } = &view.report;
+    // The locks tab gives its upper table at most half of the height, hence the factor 2.
     let rows = view.report.leader_or_self().status.members.len()
         + detail::lines(view, columns).len()
         + protocol.as_ref().map_or(0, Vec::len)

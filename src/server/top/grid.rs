@@ -48,31 +48,34 @@ impl Grid<'_> {
     /// selected row visible and to avoid scrolling past the end. Returns the index of the first row
     /// drawn.
     pub(super) fn draw(self, scroll: usize, area: Rect, buffer: &mut Buffer) -> usize {
-        let mark = |name: &&str| match self.sorted {
+        let heading = |name: &&str| match self.sorted {
             Some((by, is_reversed)) if by == *name => {
                 Span::raw(format!("{name}{}", if is_reversed { '↑' } else { '↓' }))
             }
             _ => Span::raw(name.to_string()),
         };
-        let head: Vec<Span<'_>> = self.head.iter().map(mark).collect();
+        let head: Vec<Span<'_>> = self.head.iter().map(heading).collect();
+
+        // Choose the widths from left to right.
         let mut widths = Vec::new();
-        let mut left = usize::from(area.width);
+        let mut free_width = usize::from(area.width);
         for column in 0..head.len() {
             let cells = self.rows.iter().chain([&head]).map(|row| row[column].width());
             let widest = cells.max().unwrap_or(0);
             let is_last = column + 1 == head.len();
-            let usual = if is_last { left } else { COLUMN_MAX.min(left * 2 / 3) };
+            let width_max = if is_last { free_width } else { COLUMN_MAX.min(free_width * 2 / 3) };
             let width = match self.first_max {
                 Some(first_max) if column == 0 => widest.min(first_max),
-                _ => widest.min(usual),
+                _ => widest.min(width_max),
             };
             // Omit this column and all later ones if too little of it would be visible.
             if column > 0 && width < widest.min(COLUMN_MAX / 4) {
                 break;
             }
             widths.push(width);
-            left = left.saturating_sub(width + usize::from(GAP));
+            free_width = free_width.saturating_sub(width + usize::from(GAP));
         }
+
         let height = usize::from(area.height.saturating_sub(1));
         // The scroll position closest to `scroll` at which `row` is visible.
         let scroll_to_show = |row: usize| scroll.max((row + 1).saturating_sub(height)).min(row);
@@ -80,6 +83,7 @@ impl Grid<'_> {
             .selected
             .map_or(scroll, scroll_to_show)
             .min(self.rows.len().saturating_sub(height));
+
         let head = head.into_iter().map(Stylize::bold).collect();
         let rows = std::iter::once(head).chain(self.rows.into_iter().skip(scroll));
         for (cells, line) in rows.zip(area.rows()) {
@@ -91,6 +95,8 @@ impl Grid<'_> {
                 x += cell_area.width + GAP;
             }
         }
+
+        // Highlight the selected row. The first line of `area` is the heading.
         if let Some(line) =
             self.selected.and_then(|row| area.rows().nth(row.checked_sub(scroll)? + 1))
         {

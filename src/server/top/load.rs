@@ -48,24 +48,26 @@ impl Load {
     /// Records the samples of a report, and adds a data point if any node has a new interval.
     pub(super) fn add(&mut self, report: &Report) {
         let mut before = std::mem::take(&mut self.nodes);
-        let mut is_new = false;
+        let mut has_new_interval = false;
         for sample in report.samples() {
             let known = before.remove(&sample.status.node);
             // `at_seconds` comes from a monotonic clock, so a lower value means that the node has
             // restarted. Its counters were then reset, so discard the old sample.
             let entry = match known.filter(|(old, _)| old.at_seconds <= sample.at_seconds) {
-                Some(known) if sample.at_seconds - known.0.at_seconds < INTERVAL_SECONDS_MIN => {
-                    known
+                Some((old, interval))
+                    if sample.at_seconds - old.at_seconds < INTERVAL_SECONDS_MIN =>
+                {
+                    (old, interval)
                 }
                 Some((old, _)) => {
-                    is_new = true;
+                    has_new_interval = true;
                     (sample.clone(), Some(Interval::between(&old, sample)))
                 }
                 None => (sample.clone(), None),
             };
             self.nodes.insert(sample.status.node.clone(), entry);
         }
-        if is_new {
+        if has_new_interval {
             let all = || self.nodes.values().filter_map(|(_, interval)| interval.as_ref());
             self.points.push_front(Point {
                 requests_per_second: all().map(|node| node.requests_per_second).sum(),
@@ -105,7 +107,8 @@ impl Latencies {
     /// Returns the histogram of the observations made since `old`.
     fn since(&self, old: &Latencies) -> Latencies {
         let pairs = self.buckets.iter().zip(&old.buckets);
-        let buckets = pairs.map(|(new, old)| (new.0, new.1.saturating_sub(old.1))).collect();
+        let buckets =
+            pairs.map(|(&(bound, new), &(_, old))| (bound, new.saturating_sub(old))).collect();
         Latencies { buckets, sum_seconds: (self.sum_seconds - old.sum_seconds).max(0.0) }
     }
 }
@@ -124,7 +127,8 @@ fn p99<'a>(histograms: impl Iterator<Item = &'a Latencies>) -> Option<f64> {
         if count > 0.0 && rank <= count {
             return Some(lower + (upper - lower) * rank / count);
         }
-        (rank, lower) = (rank - count, upper);
+        rank -= count;
+        lower = upper;
     }
     None
 }

@@ -122,8 +122,10 @@ async fn event_loop<S: Screen>(
             Either::Left((painted, _)) => painted,
             Either::Right(((), painting)) => painting.await,
         };
-        let Some(same) = painted? else { return Ok(0) };
-        (painter, view) = same;
+        // `send_frame` moves the painter and the view into the drawing closure, and returns them.
+        let Some(returned) = painted? else { return Ok(0) };
+        (painter, view) = returned;
+
         tokio::select! {
             () = &mut next => {
                 match next.as_mut().take_output().expect("the future has completed") {

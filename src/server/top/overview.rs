@@ -40,21 +40,24 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let mut problems = problems(&view.report, area.width);
     problems.truncate(usize::from(area.height) / 3);
     let members = members(view);
-    let free = area.height.saturating_sub(problems.len() as u16);
-    let table = (members.rows.len() as u16 + 1).min(free / 2);
-    // From the top: the warnings, the member table, its scroll hint, the graphs, the store usage,
-    // and the events in the remaining rows.
-    let heights = [problems.len() as u16 + 1, table, 1, (free / 4 + 1).min(12), 1, u16::MAX];
-    let [above, table, below, graphs, store, events] = stacked(area, heights);
+
+    let free_height = area.height.saturating_sub(problems.len() as u16);
+    let table_height = (members.rows.len() as u16 + 1).min(free_height / 2);
+    let graphs_height = (free_height / 4 + 1).min(12);
+    // The events get all remaining rows.
+    let heights = [problems.len() as u16 + 1, table_height, 1, graphs_height, 1, u16::MAX];
+    let [warnings, table, scroll_hint, graphs, store, events] = stacked(area, heights);
+
     let count = view.report.leader_or_self().member_count;
     if count >= table.height.into() {
-        format!("{} members; ↑↓ scroll", grouped(count as u64)).dim().render(below, buffer);
+        format!("{} members; ↑↓ scroll", grouped(count as u64)).dim().render(scroll_hint, buffer);
     }
-    Paragraph::new(problems).render(above, buffer);
+    Paragraph::new(problems).render(warnings, buffer);
     view.scroll = members.draw(view.scroll, table, buffer);
     draw_graphs(view, graphs, buffer);
     store_line(&view.report).render(store, buffer);
-    let newest =
+
+    let event_lines =
         view.report.events.iter().rev().map(|event| {
             Line::from(vec![time_of_day(event.at).dim(), "  ".into(), cell(&event.text)])
         });
@@ -63,7 +66,7 @@ pub(super) fn draw(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let backup = Line::raw(backup.map(|it| format!(" {it} ")).unwrap_or_default()).right_aligned();
     let block = Block::new().borders(Borders::TOP).border_style(Style::new().dim());
     let block = block.title(title).title(backup);
-    Paragraph::new(newest.collect::<Vec<_>>()).block(block).render(events, buffer);
+    Paragraph::new(event_lines.collect::<Vec<_>>()).block(block).render(events, buffer);
 }
 
 /// Returns the warning lines: the cluster's health problem, its suggested fix, and any certificate
@@ -140,9 +143,9 @@ struct Member<'a> {
 
 fn members(view: &View) -> Grid<'static> {
     let report = &view.report;
-    let by = view.sorted_by(&SORTS);
+    let sort_column = view.sorted_by(&SORTS);
     let status = &report.leader_or_self().status;
-    let newest = match status.leader {
+    let newest_slot = match status.leader {
         Some(_) => status.chosen_slot,
         None => report.samples().map(|it| it.status.chosen_slot).max().unwrap_or(0),
     };
@@ -154,7 +157,7 @@ fn members(view: &View) -> Grid<'static> {
         let lag = if listed.roles.is_empty() {
             None
         } else {
-            chosen.map(|slot| newest.saturating_sub(slot))
+            chosen.map(|slot| newest_slot.saturating_sub(slot))
         };
         members.push(Member {
             listed,
@@ -164,7 +167,8 @@ fn members(view: &View) -> Grid<'static> {
             rate: interval.map(|it| it.requests_per_second),
         });
     }
-    let number = |member: &Member<'_>| match by {
+
+    let sort_value = |member: &Member<'_>| match sort_column {
         "LAG" => member.lag.map(|lag| lag as f64),
         "RTT" => member.listed.rtt_seconds,
         "SYNC" => member.sync,
@@ -173,18 +177,18 @@ fn members(view: &View) -> Grid<'static> {
         _ => Some(f64::from(!member.listed.roles.is_empty())),
     };
     members.sort_by(|a, b| {
-        let highest_first = number(b).unwrap_or(-1.0).total_cmp(&number(a).unwrap_or(-1.0));
+        let highest_first = sort_value(b).unwrap_or(-1.0).total_cmp(&sort_value(a).unwrap_or(-1.0));
         highest_first.then_with(|| a.listed.name.cmp(&b.listed.name))
     });
     if view.is_reversed {
         members.reverse();
     }
     let rows = members.iter().map(row).collect();
-    Grid { head: &HEAD, rows, sorted: Some((by, view.is_reversed)), ..Grid::default() }
+    Grid { head: &HEAD, rows, sorted: Some((sort_column, view.is_reversed)), ..Grid::default() }
 }
 
 fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'static>> {
-    let known = |text: Option<String>| text.map_or_else(|| "-".dim(), cell);
+    let cell_or_dash = |text: Option<String>| text.map_or_else(|| "-".dim(), cell);
     let status = sample.map(|sample| &sample.status);
     let state = match (status, listed.state.as_str()) {
         (_, "down") => "down".red().bold(),
@@ -199,8 +203,9 @@ fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'sta
         _ => listed.roles.join("+"),
     };
     let store = status.and_then(|status| status.store);
-    let seconds = sample.and_then(certificate);
-    let expires_soon = seconds.is_some_and(|seconds| seconds < CERTIFICATE_WARNING_SECONDS);
+    let expires_in = sample.and_then(certificate);
+    let expires_soon = expires_in.is_some_and(|seconds| seconds < CERTIFICATE_WARNING_SECONDS);
+    let expiry_colour = if expires_soon { Color::Yellow } else { Color::Reset };
     let gossip = listed.gossip.as_ref();
     let health = status.map(|it| &it.health).or(gossip.map(|it| &it.health));
     let rtt = if listed.state == "down" { None } else { listed.rtt_seconds };
@@ -208,53 +213,59 @@ fn row(Member { listed, sample, lag, sync, rate }: &Member<'_>) -> Vec<Span<'sta
         cell(&listed.name),
         cell(roles),
         state,
-        known(lag.map(grouped)),
-        known(rtt.map(short_duration)),
-        known(sync.map(short_duration)),
-        known(rate.map(|rate| grouped(rate.round() as u64))),
-        known(store.map(|store| format!("{:.0}%", 100.0 * used_fraction(store))))
+        cell_or_dash(lag.map(grouped)),
+        cell_or_dash(rtt.map(short_duration)),
+        cell_or_dash(sync.map(short_duration)),
+        cell_or_dash(rate.map(|rate| grouped(rate.round() as u64))),
+        cell_or_dash(store.map(|store| format!("{:.0}%", 100.0 * used_fraction(store))))
             .fg(store.map_or(Color::Reset, store_colour)),
-        known(seconds.map(expiry_text)).fg(if expires_soon { Color::Yellow } else { Color::Reset }),
-        known(health.cloned()).fg(health.map_or(Color::Reset, |health| health_colour(health))),
-        known(status.map(|status| short_duration(status.uptime_seconds))),
-        known(status.map(|it| &it.version).or(gossip.map(|it| &it.version)).cloned()),
+        cell_or_dash(expires_in.map(expiry_text)).fg(expiry_colour),
+        cell_or_dash(health.cloned())
+            .fg(health.map_or(Color::Reset, |health| health_colour(health))),
+        cell_or_dash(status.map(|status| short_duration(status.uptime_seconds))),
+        cell_or_dash(status.map(|it| &it.version).or(gossip.map(|it| &it.version)).cloned()),
         cell(&listed.address),
     ]
 }
 
 fn draw_graphs(view: &View, area: Rect, buffer: &mut Buffer) {
     type Graph = (&'static str, fn(&Point) -> Option<f64>, fn(f64) -> String, Color);
-    let count = |rate: f64| grouped(rate.round() as u64);
+    let rate_text = |rate: f64| grouped(rate.round() as u64);
     let graphs: [Graph; 3] = [
-        ("requests/s", |point| Some(point.requests_per_second), count, Color::Green),
+        ("requests/s", |point| Some(point.requests_per_second), rate_text, Color::Green),
         ("write p99", |point| point.write_p99, short_duration, Color::Cyan),
         ("read p99", |point| point.read_p99, short_duration, Color::Magenta),
     ];
     // The failure rate is shown only below the first graph.
     let mut failing =
         view.load.points.front().map(|it| it.failures_per_second).filter(|it| *it > 0.0);
+    // The graphs are side by side, and each gets a third of the width.
     let edge = |nth: u16| area.x + (area.width * nth + 1) / 3;
     let areas = (0..3).map(|nth| Rect { x: edge(nth), width: edge(nth + 1) - edge(nth), ..area });
-    for ((name, value, text, colour), area) in graphs.into_iter().zip(areas) {
+    for ((name, value_of, format_value, colour), area) in graphs.into_iter().zip(areas) {
         let shown = view.load.points.iter().take(area.width.saturating_sub(2).into());
-        let values: Vec<Option<f64>> = shown.map(value).collect();
-        let now = values.first().copied().flatten().map_or_else(|| "-".to_owned(), text);
-        let most = values.iter().flatten().copied().reduce(f64::max).filter(|most| *most > 0.0);
+        let values: Vec<Option<f64>> = shown.map(value_of).collect();
+        let now = values.first().copied().flatten().map_or_else(|| "-".to_owned(), format_value);
+        let peak = values.iter().flatten().copied().reduce(f64::max).filter(|peak| *peak > 0.0);
         let title = format!(" {name} {now} ").not_dim().bold();
         if area.height < 3 {
             title.render(area, buffer);
             continue;
         }
+
         let below = match failing.take() {
-            Some(rate) => format!(" {} failed ", count(rate.ceil())).not_dim().red().bold(),
-            None => most.map_or_else(String::new, |most| format!(" max {} ", text(most))).into(),
+            Some(rate) => format!(" {} failed ", rate_text(rate.ceil())).not_dim().red().bold(),
+            None => {
+                peak.map_or_else(String::new, |peak| format!(" max {} ", format_value(peak))).into()
+            }
         };
         let block = Block::bordered().border_style(Style::new().dim());
         let block = block.title(title).title_bottom(below);
         let inner = block.inner(area);
         block.render(area, buffer);
+        // A sparkline takes integers, so scale the values to thousandths of the peak.
         let scaled =
-            |value: &Option<f64>| (value.unwrap_or(0.0) / most.unwrap_or(1.0) * 1e3) as u64;
+            |value: &Option<f64>| (value.unwrap_or(0.0) / peak.unwrap_or(1.0) * 1e3) as u64;
         let graph = Sparkline::default().data(values.iter().map(scaled)).max(1000).fg(colour);
         graph.direction(RenderDirection::RightToLeft).render(inner, buffer);
     }

@@ -30,15 +30,16 @@ pub(super) struct Painter {
 impl Painter {
     /// Draws the view, and returns the terminal output that updates the changed lines.
     pub(super) fn changes(&mut self, view: &mut View, (columns, rows): (u32, u32)) -> String {
-        let within = |given: u32, usual: u16, most: u16| match given {
-            0 => usual,
-            _ => u16::try_from(given).unwrap_or(most).min(most),
+        let bounded = |given: u32, default: u16, max: u16| match given {
+            0 => default,
+            _ => u16::try_from(given).unwrap_or(max).min(max),
         };
-        let columns = within(columns, DEFAULT_SIZE.0, SIZE_MAX.0);
-        let rows = within(rows, DEFAULT_SIZE.1, SIZE_MAX.1);
+        let columns = bounded(columns, DEFAULT_SIZE.0, SIZE_MAX.0);
+        let rows = bounded(rows, DEFAULT_SIZE.1, SIZE_MAX.1);
         let buffer = frame::draw(view, Rect::new(0, 0, columns, rows), true);
         let styled = |cells| styled_line(cells, !view.query.no_color);
         let lines: Vec<String> = buffer.content.chunks(columns.into()).map(styled).collect();
+
         // Clear the screen before the first frame, and then rewrite only the changed lines.
         let mut out = String::from(if self.lines.is_empty() { "\x1b[0m\x1b[2J" } else { "" });
         for (row, line) in lines.iter().enumerate() {

@@ -61,6 +61,7 @@ pub(super) fn keys(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let count = counted(keys.rows.len() as u64, "key");
     let revision = grouped(keys.revision);
     Line::raw(format!("{first}{count}{which} at revision {revision}")).render(above, buffer);
+
     let cells = |row: &KeyRow| {
         let revision = grouped(row.revision);
         let bytes = grouped(row.bytes as u64);
@@ -81,6 +82,7 @@ pub(super) fn keys(view: &mut View, area: Rect, buffer: &mut Buffer) {
         selected: view.selected(),
         first_max: None,
     };
+
     // The keys get the width that the numbers and values leave, but at least a third of the table.
     let numbers = grid.width_of(1) + grid.width_of(2);
     let width = usize::from(table.width);
@@ -96,6 +98,7 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
     let height = (locks.contenders.len() as u16 + 1).min(rest.height / 2);
     let [upper, _, lower] = stacked(rest, [height, 1, u16::MAX]);
     let (contenders, leases) = view.lock_rows();
+
     let contender = |row: &&Contender| {
         let [user, age, note] = holder_cells(&row.holder);
         let token = cell(row.token.to_string());
@@ -107,26 +110,27 @@ pub(super) fn locks(view: &mut View, area: Rect, buffer: &mut Buffer) {
         let [ttl, left] = [row.ttl_seconds, row.remaining_seconds].map(seconds);
         vec![cell(&row.id), ttl, left, user, age, cell(row.keys.join("  "))]
     };
+
     let sorted = Some((view.sorted_by(&LOCK_SORTS), view.is_reversed));
     // The selection runs through the rows of the locks, and then through those of the leases.
     let selected_lease = view.selected().and_then(|row| row.checked_sub(contenders.len()));
-    let of_locks = Grid {
+    let lock_table = Grid {
         head: &["LOCK", "PLACE", "USER", "AGE", "LEFT", "TOKEN", "VALUE", "NOTE"],
         rows: contenders.iter().map(contender).collect(),
         sorted,
         selected: if selected_lease.is_none() { view.selected() } else { None },
         first_max: None,
     };
-    let of_leases = Grid {
+    let lease_table = Grid {
         head: &["LEASE", "TTL", "LEFT", "USER", "AGE", "KEYS"],
         rows: leases.iter().map(lease).collect(),
         sorted,
         selected: selected_lease,
         first_max: None,
     };
-    let of_locks = of_locks.with_names_within(usize::from(upper.width / 3));
-    view.scroll = of_locks.draw(view.scroll, upper, buffer);
-    view.lower_scroll = of_leases.draw(view.lower_scroll, lower, buffer);
+    let lock_table = lock_table.with_names_within(usize::from(upper.width / 3));
+    view.scroll = lock_table.draw(view.scroll, upper, buffer);
+    view.lower_scroll = lease_table.draw(view.lower_scroll, lower, buffer);
 }
 
 pub(super) fn users(view: &mut View, area: Rect, buffer: &mut Buffer) {

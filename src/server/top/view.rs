@@ -19,6 +19,10 @@ const CTRL_D: u8 = 0x04;
 const CTRL_L: u8 = 0x0c;
 const CTRL_U: u8 = 0x15;
 
+// The Backspace key sends one of these two bytes, depending on the terminal.
+const CTRL_H: u8 = 0x08;
+const DELETE: u8 = 0x7f;
+
 /// The action to take after handling key presses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Next {
@@ -90,7 +94,8 @@ impl View {
     pub(super) fn update(&mut self, report: Result<Report, Failure>) {
         match report {
             Ok(report) => {
-                (self.refreshed_at, self.failure) = (report.at, None);
+                self.refreshed_at = report.at;
+                self.failure = None;
                 if !self.is_frozen {
                     self.load.add(&report);
                     // Keep the same item selected when other rows are added or removed.
@@ -118,7 +123,7 @@ impl View {
     }
 
     fn press(&mut self, key: Key) -> Next {
-        let step = |by: usize| Tab::ALL[(self.query.tab as usize + by) % Tab::ALL.len()];
+        let tab_after = |steps: usize| Tab::ALL[(self.query.tab as usize + steps) % Tab::ALL.len()];
         match key {
             Key::Byte(CTRL_C) => return Next::Quit,
             Key::Byte(CTRL_L) => return Next::Redraw,
@@ -126,16 +131,16 @@ impl View {
             Key::Byte(b'q' | b'Q' | CTRL_D) => return Next::Quit,
             _ if self.shows_help => self.shows_help = false,
             Key::Byte(b'?' | b'h') => self.shows_help = true,
-            Key::Escape | Key::Left | Key::Byte(0x08 | 0x7f) if self.opened.is_some() => {
+            Key::Escape | Key::Left | Key::Byte(CTRL_H | DELETE) if self.opened.is_some() => {
                 self.show(None);
             }
             Key::Byte(b'\r' | b'\n') if self.opened.is_none() => self.show(self.selected_subject()),
             Key::Byte(digit @ b'1'..=b'5') => self.open(Tab::ALL[usize::from(digit - b'1')]),
-            Key::Byte(b'\t') | Key::Right => self.open(step(1)),
-            Key::Left => self.open(step(Tab::ALL.len() - 1)),
-            Key::Byte(b'f' | b' ') => self.is_frozen ^= true,
+            Key::Byte(b'\t') | Key::Right => self.open(tab_after(1)),
+            Key::Left => self.open(tab_after(Tab::ALL.len() - 1)),
+            Key::Byte(b'f' | b' ') => self.is_frozen = !self.is_frozen,
             Key::Byte(b's') => self.sort = self.sort.wrapping_add(1),
-            Key::Byte(b'r') => self.is_reversed ^= true,
+            Key::Byte(b'r') => self.is_reversed = !self.is_reversed,
             Key::Byte(b'/') => self.typed = Some(self.query.prefix.clone()),
             Key::Up | Key::Byte(b'k') => self.scroll_by(true, 1),
             Key::Down | Key::Byte(b'j') => self.scroll_by(false, 1),
@@ -150,8 +155,12 @@ impl View {
 
     /// Switches to a tab, and resets the sort order and the position.
     fn open(&mut self, tab: Tab) {
-        (self.query.tab, self.report.refused) = (tab, None);
-        (self.sort, self.scroll, self.is_reversed, self.is_frozen) = (0, 0, false, false);
+        self.query.tab = tab;
+        self.report.refused = None;
+        self.sort = 0;
+        self.scroll = 0;
+        self.is_reversed = false;
+        self.is_frozen = false;
         self.cursor = 0;
         self.show(None);
     }
@@ -160,7 +169,9 @@ impl View {
     fn show(&mut self, subject: Option<Subject>) {
         self.query.key =
             if let Some(Subject::Key(key)) = &subject { Some(key.clone()) } else { None };
-        (self.opened, self.lower_scroll, self.report.key) = (subject, 0, None);
+        self.opened = subject;
+        self.lower_scroll = 0;
+        self.report.key = None;
     }
 
     /// Scrolls or moves the selection by `rows`. The position is clamped later, when the frame is
@@ -174,7 +185,8 @@ impl View {
         };
         let from = from.unwrap_or(*position);
         // The protocol tab counts rows from the bottom, so its direction is inverted.
-        *position = if is_up == (self.query.tab == Tab::Protocol) {
+        let counts_from_bottom = self.query.tab == Tab::Protocol;
+        *position = if is_up == counts_from_bottom {
             from.saturating_add(rows)
         } else {
             from.saturating_sub(rows)
@@ -190,8 +202,9 @@ impl View {
                 self.open(if self.query.tab == Tab::Locks { Tab::Locks } else { Tab::Keys });
             }
             Key::Byte(CTRL_U) => typed.clear(),
-            // Backspace removes all the bytes of the last UTF-8 character.
-            Key::Byte(0x08 | 0x7f) => while typed.pop().is_some_and(|it| it & 0xc0 == 0x80) {},
+            // Backspace removes all the bytes of the last UTF-8 character. Its continuation bytes
+            // have the form 0b10xx_xxxx.
+            Key::Byte(CTRL_H | DELETE) => while typed.pop().is_some_and(|it| it & 0xc0 == 0x80) {},
             Key::Byte(byte @ b' '..) if typed.len() < TYPED_BYTES_MAX => typed.push(byte),
             _ => {}
         }

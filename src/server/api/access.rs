@@ -149,12 +149,12 @@ impl Access {
     fn hint(&self, permission: &str, with_key: String) -> String {
         let login = self.caller().requester().login.as_ref().map(LoginName::as_str);
         // A client with a login name but no Unix account is a user of a sidecar.
-        let Some((number, allowance)) = self.account.as_deref() else {
+        let Some((uid, allowance)) = self.account.as_deref() else {
             let for_user =
                 |_| format!("grant the {permission} permission to both the user and its sidecar");
             return login.map_or(with_key, for_user);
         };
-        let name = login.filter(|it| is_person_name(it)).map_or(number.to_string(), str::to_owned);
+        let name = login.filter(|it| is_person_name(it)).map_or(uid.to_string(), str::to_owned);
         let has_entry = matches!(allowance, AccountAccess::Rights(_));
         let addition = if has_entry { ", keeping the account's other permissions" } else { "" };
         format!(

@@ -83,7 +83,7 @@ impl Connections {
         loop {
             match self.try_enter().inspect_err(|_| self.contended.notify_waiters()) {
                 Ok(permit) => return permit,
-                Err(Some(idle)) => _ = timeout_at(idle, self.changed.notified()).await,
+                Err(Some(grace_end)) => _ = timeout_at(grace_end, self.changed.notified()).await,
                 Err(None) => self.changed.notified().await,
             }
         }
@@ -96,8 +96,8 @@ impl Connections {
         let mut state = self.state();
         while state.open.len() >= state.max {
             state.is_contended = true;
-            let idle = state.open.iter();
-            let idle = idle.filter_map(|(number, open)| Some((open.idle_since?, *number)));
+            let idle =
+                state.open.iter().filter_map(|(number, open)| Some((open.idle_since?, *number)));
             let ((since, _), idlest) = idle.min().ok_or(None)?;
             if since > Instant::now() {
                 return Err(Some(since));

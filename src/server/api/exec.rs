@@ -57,6 +57,7 @@ pub(super) async fn serve<B: Backend>(
             return;
         }
     }
+
     let request = forced_command(&session.principal).unwrap_or(request);
     // A sidecar opens an RPC channel on behalf of one of its users, whom the subsystem's name
     // identifies. `output.holder()` is the memory budget of the client's connection.
@@ -77,6 +78,7 @@ pub(super) async fn serve<B: Backend>(
     if is_rpc {
         return rpc::serve(Arc::clone(executor), access, stdin, output).await;
     }
+
     match request {
         ExecRequest::Exec(line) if pty.is_some() && is_backup(&line) => {
             fail(output, &snapshot::terminal_error(), Format::Table).await;
@@ -147,6 +149,7 @@ async fn serve_command<B: Backend>(
     if pty.is_some() && format == Format::Table {
         request.verb = request.verb.at_terminal();
     }
+
     if let Verb::Batch { window, raw } = request.verb {
         let options = batch::BatchOptions { window, raw, timeout: request.timeout };
         return batch::serve(executor, access, options, stdin, output).await;
@@ -189,12 +192,14 @@ async fn serve_one<B: Backend>(
     let started = Instant::now();
     let deadline = started + timeout;
     let node = RecipeClient::new(executor, access, timeout);
+
     if let Verb::Data(DataCommand { client_request: call, .. }) = &verb
         && matches!((&call.request, format), (Request::Get { .. }, Format::Json))
     {
         let result = Box::pin(get_with_lease(&node, call)).await;
         return respond(executor, access, result, format, output).await;
     }
+
     if let Verb::Data(args) = &verb
         && let Some(scan) = args.listing()
     {
@@ -207,6 +212,7 @@ async fn serve_one<B: Backend>(
         let printed = opened?.stream(&node, &mut printer, output).await;
         return printer.exit_status(printed, scan, output).await;
     }
+
     let name = verb.name();
     let streamed = match verb {
         Verb::Logs(query) => logs::serve(executor, access, &query, format, deadline, output).await,
@@ -249,8 +255,8 @@ async fn respond<B: Backend>(
     let exit = shown.exit();
     let size = Size::of_answer(&shown);
     let text = if size.is_large() {
-        let _waiting = output.holder().hold(size.own);
-        let _text = output.holder().reserve(size.total()).await;
+        let _result_memory = output.holder().hold(size.own);
+        let _text_memory = output.holder().reserve(size.total()).await;
         executor.workers.run(access.tenant(), move || shown.render(format)).await
     } else {
         let text = shown.render(format);

@@ -70,13 +70,13 @@ const OUTPUT_STALL_MAX: Duration = Duration::from_secs(120);
 /// Registers the request metrics of every command, so that they are exported as 0 before the first
 /// request.
 pub fn show_in(metrics: &Metrics) {
-    let _counted_later = register_verb_metrics(&metrics.api);
+    register_verb_metrics(&metrics.api);
 }
 
 /// Registers and returns the request metrics of every command.
 fn register_verb_metrics(metrics: &ApiMetrics) -> Vec<(&'static str, VerbMetrics)> {
-    let of = |verb| (verb, metrics.verb(verb, Code::GENERAL.map(Code::name)));
-    VERBS.iter().map(|spec| of(spec.name)).collect()
+    let register = |verb| (verb, metrics.verb(verb, Code::GENERAL.map(Code::name)));
+    VERBS.iter().map(|spec| register(spec.name)).collect()
 }
 
 /// Writes to the client's standard output. Fails if the client stalls for `OUTPUT_STALL_MAX`.

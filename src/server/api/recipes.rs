@@ -35,8 +35,8 @@ const IMPORT_GROWTH: usize = 4;
 /// finishes well within this time, unless a rate limit slows it down.
 const IMPORT_WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// A client is warned that this node is behind only if no poll of its watch was refused for this
-/// long. A longer gap means that the node had caught up in between.
+/// A watch warns its client once each time this node falls behind. If two refused polls are at
+/// least this far apart, the node had caught up in between, so the warning is repeated.
 const WARNING_GAP: Duration = Duration::from_secs(30);
 
 /// Sends requests to this node with one client's permissions.

@@ -49,8 +49,8 @@ pub(super) async fn run(
     let read = move || if is_reload { file.reload() } else { file.compare() };
     // A timeout does not cancel a reload, which still takes effect if the disk responds later. So
     // report a reload that timed out as having an unknown outcome.
-    let overdue = if is_reload { Code::UnknownOutcome } else { Code::Busy };
-    let changes = read_exclusively(lock, deadline, overdue, read).await?;
+    let timeout_code = if is_reload { Code::UnknownOutcome } else { Code::Busy };
+    let changes = read_exclusively(lock, deadline, timeout_code, read).await?;
     // An error in the rate limits may quote user names, which only admins may see.
     let changes = changes.map_err(|error| match error.without_tenants() {
         Some(hidden) if !is_admin => Failure::from(&hidden),
@@ -65,7 +65,7 @@ type Read = Result<Vec<Change>, SettingsError>;
 async fn read_exclusively(
     lock: &Arc<Mutex<()>>,
     deadline: Instant,
-    overdue: Code,
+    timeout_code: Code,
     read: impl FnOnce() -> Read + Send + 'static,
 ) -> Result<Read, Failure> {
     let lock = Arc::clone(lock);
@@ -91,7 +91,7 @@ async fn read_exclusively(
         Err(_elapsed) => {
             let message = "timed out reading the settings file";
             let hint = "check the file's disk; \"paxos config show\" shows the active settings";
-            Err(Failure::new(overdue, message, hint))
+            Err(Failure::new(timeout_code, message, hint))
         }
     }
 }

@@ -75,26 +75,28 @@ pub(super) async fn save<B: Backend>(
 ) -> Result<(), CommandError> {
     let (stream, permit) = begin(executor, access, consistency, deadline).await?;
     let lost = permit.lost.clone();
-    let (parts, mut made) = mpsc::channel(QUEUED_CHUNKS_MAX);
+    let (sender, mut chunks) = mpsc::channel(QUEUED_CHUNKS_MAX);
+
     // Use a blocking thread, because two steps are too slow for the async runtime. Encoding a chunk
     // takes a millisecond. Dropping the snapshot takes much longer, because it frees the old values
     // of all keys that were overwritten during the backup.
-    let making = tokio::task::spawn_blocking(move || {
+    let encoding = tokio::task::spawn_blocking(move || {
         // `with` returns `None` if the node has revoked the snapshot, and the thread then returns
         // false. The thread owns the permit, so that the backup counts until the thread is done.
-        while let Some(part) = stream.with(Iterator::next) {
-            if part.is_none_or(|part| parts.blocking_send(part).is_err()) {
+        while let Some(chunk) = stream.with(Iterator::next) {
+            if chunk.is_none_or(|chunk| sender.blocking_send(chunk).is_err()) {
                 return (true, permit);
             }
         }
         (false, permit)
     });
     let sending = async move {
-        while let Some(part) = made.recv().await {
-            send(output, part).await?;
+        while let Some(chunk) = chunks.recv().await {
+            send(output, chunk).await?;
         }
         Ok::<_, Gone>(())
     };
+
     let Some(sent) = lost.run_until_cancelled(sending).await else {
         let message = "the backup is incomplete: it was cancelled for another user's backup, \
             because you were running as many as this node allows";
@@ -102,7 +104,7 @@ pub(super) async fn save<B: Backend>(
         return Err(Failure::new(Code::Busy, message, hint).into());
     };
     sent?;
-    if making.await.is_ok_and(|(is_whole, _permit)| is_whole) {
+    if encoding.await.is_ok_and(|(is_whole, _permit)| is_whole) {
         return Ok(());
     }
     let hint = "delete the incomplete file, and save again over a faster connection";
@@ -134,8 +136,10 @@ async fn begin<B: Backend>(
     // The snapshot keeps old values in memory while clients overwrite them. `OldView` lets the node
     // abort the backup if those values use too much memory. The node estimates that memory from the
     // writes since `origin`. Use the store's current state as `origin`, because the snapshot was
-    // taken only a moment ago. A node whose history differs from the majority's shows no view, but
-    // its store no longer changes, and the backup is the only way to save its data.
+    // taken only a moment ago.
+    //
+    // `view` fails on a node whose history differs from the majority's. Continue anyway, because
+    // that node's store no longer changes, and the backup is the only way to save its data.
     let origin = executor.view(Consistency::Local, deadline).await.ok().and_then(|it| it.origin());
     Ok((OldView::new(stream.taken_at(SystemTime::now()), origin), permit))
 }

@@ -22,8 +22,9 @@ pub enum Access {
     Group,
     /// Every user who can reach the file.
     Everyone,
-    /// Like `Group` if the socket's directory is setgid, and otherwise like `Owner`. Someone chose
-    /// the group of such a directory, whereas a primary group may include every user of the host.
+    /// Like `Group` if the socket's directory is setgid, and otherwise like `Owner`. In a setgid
+    /// directory, the socket gets a group that was chosen deliberately. Elsewhere it gets the
+    /// process's primary group, which may include every user of the host.
     Auto,
 }
 

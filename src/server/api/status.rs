@@ -83,7 +83,7 @@ pub(super) fn report(status: &NodeStatus) -> StatusReport {
 
 /// Builds a report for each member.
 pub(super) fn members(status: &NodeStatus) -> Vec<MemberReport> {
-    status.members.iter().map(|one| member(one, status)).collect()
+    status.members.iter().map(|peer| member(peer, status)).collect()
 }
 
 /// Builds the report for `paxos health`: the health state and the reasons for any problem.
@@ -224,7 +224,7 @@ pub(super) fn coordination(
     is_admin: bool,
 ) -> Option<CoordinationReport> {
     // Set while one user's writes crowd other changes out of the history. Holds that user's name.
-    let most = metrics.history_crowded_by.load_full();
+    let crowded_by = metrics.history_crowded_by.load_full();
     let count = |gauge: i64| u64::try_from(gauge).unwrap_or_default();
     let report = CoordinationReport {
         history_oldest_revision: count(metrics.history_oldest_revision.get()),
@@ -232,8 +232,8 @@ pub(super) fn coordination(
         history_bytes: count(metrics.history_bytes.get()),
         history_bytes_max: count(metrics.history_bytes_max.get()),
         history_short: metrics.history_short.get() > 0,
-        history_crowded: most.is_some(),
-        history_most_by: most.as_deref().filter(|name| is_admin && !name.is_empty()).cloned(),
+        history_crowded: crowded_by.is_some(),
+        history_most_by: crowded_by.as_deref().filter(|name| is_admin && !name.is_empty()).cloned(),
         watchers: count(metrics.watchers.get()),
         watchers_lagging: count(metrics.watchers_lagging.get()),
         leases: count(metrics.leases.get()),

@@ -70,7 +70,8 @@ impl<B: Backend> Input<B> {
             self.burst_lines += 1;
             let line = self.lines.next().expect("a complete line is buffered");
             if line.bytes.len() > INLINE_REQUEST_BYTES_MAX {
-                (self.large, self.is_parsing) = (Some(line), true);
+                self.large = Some(line);
+                self.is_parsing = true;
                 self.batch.to_reader.notify_one();
             } else if let Some(job) =
                 Job::new(line, self.batch.options, &self.batch.executor, &self.batch.access)

@@ -6,6 +6,7 @@
 
 use paxos_ssh_interface::command::words::operands::BOM;
 
+/// Where the scanner is within a request.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 enum State {
     #[default]
@@ -16,14 +17,15 @@ enum State {
     Letter,
     /// After an unquoted `$`.
     Dollar,
+    /// Inside single quotes, which may span lines.
     Single,
-    /// Inside a quote that cannot span lines, until this byte.
+    /// Inside a quote that cannot span lines. The field is the byte that closes the quote.
     Until(u8),
     /// In a comment.
     Ignored,
 }
 
-/// Scans the input once, in pieces of any size.
+/// Scans the input once, in chunks of any size.
 #[derive(Debug, Default)]
 pub(super) struct LineEnds {
     state: State,
@@ -35,7 +37,7 @@ pub(super) struct LineEnds {
 impl LineEnds {
     /// Returns the position of the line feed that ends the request, or else consumes `bytes`.
     pub(super) fn find(&mut self, bytes: &[u8]) -> Option<usize> {
-        // Most lines have no single quote, and need no closer look.
+        // Fast path: if no single quote precedes the next line feed, that line feed is the end.
         if self.state != State::Single
             && let Some(at) = memchr::memchr2(b'\n', b'\'', bytes)
             && bytes[at] == b'\n'
@@ -87,7 +89,7 @@ impl LineEnds {
         self.state = State::Ignored;
     }
 
-    /// Prepares for the next request, and returns the quoted line feeds in the last one.
+    /// Prepares for the next request, and returns how many quoted line feeds the last request had.
     pub(super) fn restart(&mut self) -> u64 {
         std::mem::take(self).quoted_feeds
     }

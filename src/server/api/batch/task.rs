@@ -98,7 +98,8 @@ impl<B: Backend> Batch<B> {
         }
     }
 
-    /// Reads a key together with its lease.
+    /// Reads a key together with its lease. Tries a plain read first, and falls back to
+    /// `get_with_lease` if this node's own store cannot supply the lease.
     async fn get(&self, args: DataCommand, timeout: Duration) -> Result<CommandResult, Failure> {
         let executor = &*self.executor;
         let request = args.client_request.clone();
@@ -127,7 +128,7 @@ impl<B: Backend> Batch<B> {
         listed.map(|(page, leases)| CommandResult::Listed(page, leases))
     }
 
-    /// Parses the line of a read again.
+    /// Parses the input line of a read again, in order to repeat or continue the read.
     async fn parse_again(&self, line: Vec<u8>) -> Result<ParsedCommand, Failure> {
         let timeout = self.options.timeout;
         let bytes = line.len();
@@ -212,5 +213,8 @@ fn rest_of(command: &ParsedCommand, page: &Page) -> Option<(Scan, Duration)> {
 }
 
 fn size_of(result: &Option<Result<CommandResult, Failure>>) -> Size {
-    result.iter().flatten().next().map(Size::of_answer).unwrap_or_default()
+    match result {
+        Some(Ok(answer)) => Size::of_answer(answer),
+        Some(Err(_)) | None => Size::default(),
+    }
 }

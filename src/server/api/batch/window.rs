@@ -240,9 +240,10 @@ impl<B: Backend> Batch<B> {
         self.executor.submit(&self.access, submitted, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
-            // Look up the lease at once, before the key can change.
-            let result = result.map(|it| CommandResult::of(request, it, raw));
-            let result = result.map(|it| batch.executor.add_lease(it)).transpose();
+            let result = result.map(|response| CommandResult::of(request, response, raw));
+            // Look up the key's lease at once, before the key can change. If the lease cannot be
+            // determined, the result becomes `None`, and the read is repeated.
+            let result = result.map(|answer| batch.executor.add_lease(answer)).transpose();
             let end = move || match result {
                 Some(result) => batch.complete(ticket, result),
                 None => batch.repeat(ticket),
@@ -278,15 +279,19 @@ impl<B: Backend> Batch<B> {
         if let Some(call) = entry.call.take() {
             self.executor.count(call.name, call.started, result.as_ref().err());
         }
+
         let size = result.as_ref().map(Size::of_answer).unwrap_or_default();
         let encode = |out: &mut Vec<u8>| write_line(out, Some(&entry.id), result.as_ref());
         if is_alone && load::try_send(&self.output, RESPONSE_BYTES + size.total(), encode) {
             window.pop();
             return;
         }
-        // If the entry gets no result, the writer repeats the read.
+
+        // A read's result may be dropped to save memory. The writer then repeats the read.
         let may_drop = entry.read.is_some() && self.options.window > 1;
-        if !(may_drop && load::must_drop(size, window.unsent_bytes, self.output.holder())) {
+        let is_dropped =
+            may_drop && load::must_drop(size, window.unsent_bytes, self.output.holder());
+        if !is_dropped {
             window.unsent_bytes += size.total();
             window.held.set(window.held.bytes() + size.own);
             entry.result = Some(result);

@@ -48,6 +48,7 @@ pub(super) async fn read(
     let announced = body.size_hint().exact().unwrap_or(bytes_max as u64);
     let length = usize::try_from(announced).ok().filter(|length| *length <= bytes_max);
     let mut intake = RequestBuffer::new(Some(memory), length.ok_or_else(too_large)?);
+
     let mut deadline = Instant::now() + BODY_WAIT_MAX;
     while !body.is_end_stream() {
         permit.set_idle_after(grace);
@@ -58,9 +59,10 @@ pub(super) async fn read(
         let broke = |error| (StatusCode::BAD_REQUEST, format!("cannot read the body: {error}"));
         let Some(frame) = frame.transpose().map_err(broke)? else { break };
         let Some(chunk) = frame.data_ref() else { continue };
+
         // `push` may have to wait for free memory. The client is not at fault for that delay, so
         // the connection is not idle meanwhile, and the delay is added to the deadline.
-        let _has_permit = permit.set_used();
+        permit.set_used();
         let since = Instant::now();
         let pushed = intake.push(chunk).await;
         pushed.map_err(|busy| (StatusCode::SERVICE_UNAVAILABLE, busy.message))?;

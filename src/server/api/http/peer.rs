@@ -122,7 +122,9 @@ impl Peer {
     /// Sets the filler to use while the client waits. Pass `None` when the response is complete.
     pub(crate) fn set_filler(&self, filler: Option<Filler>) {
         let mut state = self.state();
-        (state.filler, state.filled, state.silent_since) = (filler, 0, Instant::now());
+        state.filler = filler;
+        state.filled = 0;
+        state.silent_since = Instant::now();
     }
 
     /// Resolves when a client disconnects while it is waiting for output.
@@ -144,11 +146,11 @@ impl Peer {
     /// connection, and a client that is still sending could lose the response (RFC 9112, 9.6).
     pub(crate) async fn linger(mut self) {
         let draining = async {
-            let _client_is_gone = self.shutdown().await;
+            let _ = self.shutdown().await;
             let mut unread = vec![0; 16 << 10];
             while let Ok(Ok(1..)) = timeout(LINGER_SILENCE_MAX, self.read(&mut unread)).await {}
         };
-        let _still_sends = timeout(LINGER_MAX, draining).await;
+        let _ = timeout(LINGER_MAX, draining).await;
     }
 }
 
@@ -176,10 +178,14 @@ impl State {
             && self.silent_since.elapsed() >= FILL_AFTER * (1 << self.filled)
             && Pin::new(&mut self.stream).poll_write(context, &[*byte])?.is_ready()
         {
-            self.sent_early += usize::from(filler == Some(Filler::StatusLine));
-            (self.filled, self.silent_since) = (self.filled + 1, Instant::now());
+            if filler == Some(Filler::StatusLine) {
+                self.sent_early += 1;
+            }
+            self.filled += 1;
+            self.silent_since = Instant::now();
         }
-        let _sent_nothing = Pin::new(&mut self.stream).poll_write(context, &[])?;
+        // An empty write sends nothing, but reports the socket's error, if there is one.
+        let _ = Pin::new(&mut self.stream).poll_write(context, &[])?;
         Ok(())
     }
 }
@@ -217,7 +223,9 @@ impl AsyncWrite for Peer {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let state = &mut *self.state();
-        (state.is_flushed, state.filled, state.silent_since) = (false, 0, Instant::now());
+        state.is_flushed = false;
+        state.filled = 0;
+        state.silent_since = Instant::now();
         if state.sent_early > 0 {
             let skipped = state.sent_early.min(slices.iter().map(|slice| slice.len()).sum());
             state.sent_early -= skipped;

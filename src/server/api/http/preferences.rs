@@ -19,9 +19,9 @@ enum Match {
 /// `usual` (RFC 9110, 12.5.1). If both have the same weight, `other` is preferred only if the
 /// header lists it by name. For example, `Accept: */*` selects `usual`.
 pub(crate) fn prefers(headers: &HeaderMap, other: &str, usual: &str) -> bool {
-    let Some((found, weight)) = weight_of(headers, other) else { return false };
-    let usual = weight_of(headers, usual).map_or(0, |(_, weight)| weight);
-    weight > usual || (weight == usual && weight > 0 && found == Match::Named)
+    let Some((matched, weight)) = weight_of(headers, other) else { return false };
+    let usual_weight = weight_of(headers, usual).map_or(0, |(_, weight)| weight);
+    weight > usual_weight || (weight == usual_weight && weight > 0 && matched == Match::Named)
 }
 
 /// Returns the most specific match for `media_type` in `Accept`, and its weight.
@@ -30,7 +30,7 @@ fn weight_of(headers: &HeaderMap, media_type: &str) -> Option<(Match, u16)> {
     let weigh = |range: &str| {
         let mut parts = split_outside_quotes(range, ';');
         let name = parts.next()?.to_ascii_lowercase();
-        let found = match name.split_once('/')? {
+        let matched = match name.split_once('/')? {
             _ if name == media_type => Match::Named,
             ("*", "*") => Match::Any,
             (first, "*") if first == family => Match::Family,
@@ -39,7 +39,7 @@ fn weight_of(headers: &HeaderMap, media_type: &str) -> Option<(Match, u16)> {
         let given = parts.find_map(|part| part.strip_prefix("q=").or(part.strip_prefix("Q=")));
         let given = given.and_then(|text| text.parse::<f32>().ok());
         let weight = given.map(|q| (q.clamp(0.0, 1.0) * f32::from(WEIGHT_MAX)).round() as u16);
-        Some((found, weight.unwrap_or(WEIGHT_MAX)))
+        Some((matched, weight.unwrap_or(WEIGHT_MAX)))
     };
     let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| split_outside_quotes(line, ',')).filter_map(weigh).max()

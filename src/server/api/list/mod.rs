@@ -70,12 +70,12 @@ impl<B: Backend> Listing<'_, B> {
     async fn page_of_view(&self, view: &OldView<Arc<B::View>>) -> Result<Page, Failure> {
         let Scan { prefix, after, limit, detail, .. } = &self.scan;
         let keys_only = *detail == Detail::Keys;
-        let left = limit.map_or(PAGE_KEYS, |left| left.min(PAGE_KEYS as u64) as usize);
+        let keys_max = limit.map_or(PAGE_KEYS, |limit| limit.min(PAGE_KEYS as u64) as usize);
         let view = view.with(|view| Arc::clone(view)).ok_or_else(|| {
             let message = format!("the list is incomplete: {VIEW_REVOKED}");
             Failure::new(Code::Busy, message, SLOW_READER_HINT)
         })?;
-        let found = view.list(prefix, after.as_ref(), left, keys_only).await;
+        let found = view.list(prefix, after.as_ref(), keys_max, keys_only).await;
         let mut found = found.map_err(|error| failure(error, Attempt::Read))?;
         // Shorten only pages from this node's own store. A remote node limits the size of its pages
         // itself. It also releases its view once it has sent the final page, so keys that were cut
@@ -158,6 +158,7 @@ impl<B: Backend> Listing<'_, B> {
         loop {
             let (page, leases) = self.take_page(node).await?;
             all_leases.extend(leases);
+
             let keys = result.items.len() + page.len();
             let reserved = held.as_ref().map_or(0, Charge::bytes);
             if let Some(budget) = budget
@@ -166,10 +167,14 @@ impl<B: Backend> Listing<'_, B> {
                 // Most lists are short and need no reservation. For a long list, first reserve the
                 // size limit of a response. If that is outgrown, add the per-key overhead of a full
                 // response, whose number of keys is extrapolated from the keys so far.
-                let keys = (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(RESPONSE_KEYS_MAX);
-                let rest = if held.is_none() { 0 } else { keys * ITEM_BYTES };
-                held = Some(budget.reserve((LIST_ANSWER_BYTES_MAX + rest).max(2 * reserved)).await);
+                let expected_keys =
+                    (LIST_ANSWER_BYTES_MAX * keys / bytes.max(1)).min(RESPONSE_KEYS_MAX);
+                let overhead = if held.is_none() { 0 } else { expected_keys * ITEM_BYTES };
+                held = Some(
+                    budget.reserve((LIST_ANSWER_BYTES_MAX + overhead).max(2 * reserved)).await,
+                );
             }
+
             for record in page {
                 bytes += record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
                 let is_full =
@@ -225,7 +230,9 @@ impl<B: Backend> Listing<'_, B> {
 fn shorten(page: &mut Found, keys_only: bool) {
     let mut bytes = 0;
     let last = page.records.iter_mut().position(|record| {
-        record.value.take_if(|_| keys_only);
+        if keys_only {
+            record.value = None;
+        }
         bytes += record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
         bytes >= PAGE_BYTES
     });

@@ -75,14 +75,15 @@ impl Size {
     }
 }
 
+/// Counts a transaction's results, and the keys within them.
 fn items_of(results: &[OpResult]) -> usize {
-    let of = |result: &OpResult| match result {
+    let items_within = |result: &OpResult| match result {
         OpResult::Put { .. } => 0,
         OpResult::Delete { previous, .. } => previous.len(),
         OpResult::Get(found) => found.items.len(),
         OpResult::Txn { results, .. } => items_of(results),
     };
-    results.len() + results.iter().map(of).sum::<usize>()
+    results.len() + results.iter().map(items_within).sum::<usize>()
 }
 
 /// Returns the memory overhead of a decoded transaction, excluding its keys and values. Returns 0

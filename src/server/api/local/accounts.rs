@@ -78,8 +78,8 @@ impl Login for ConnectedAccount {
     }
 
     fn verify(&self, trust: &Trust, _: SystemTime) -> Result<(), String> {
-        let now = trust.accounts().access(self.credentials.user, &self.credentials.groups);
-        if now.covers(&self.allowance) {
+        let current = trust.accounts().access(self.credentials.user, &self.credentials.groups);
+        if current.covers(&self.allowance) {
             Ok(())
         } else {
             Err("the account has lost a permission".to_owned())
@@ -93,8 +93,8 @@ impl AccountSocket {
     /// owner.
     pub(crate) fn bind(cluster: &str, host: Host) -> Result<Option<AccountSocket>, SocketError> {
         let directory = accounts_directory(cluster);
-        let own = rustix::process::geteuid().as_raw();
-        if !directory.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() == own) {
+        let own_uid = rustix::process::geteuid().as_raw();
+        if !directory.symlink_metadata().is_ok_and(|it| it.is_dir() && it.uid() == own_uid) {
             return Ok(None);
         }
         let socket = Socket::bind(&directory.join(SOCKET_NAME), socket::Access::Everyone)?;
@@ -103,9 +103,10 @@ impl AccountSocket {
 
     /// Accepts connections until the future is dropped.
     pub(crate) async fn serve<B: Backend>(self, api: Api<B>) {
-        let permits = |count| Arc::new(Semaphore::new(count));
-        let [of_owners, of_all, refusals] =
-            [CONNECTIONS_MAX, ALL_ACCOUNTS_MAX, REFUSALS_MAX].map(permits);
+        let semaphore = |count| Arc::new(Semaphore::new(count));
+        let of_owners = semaphore(CONNECTIONS_MAX);
+        let of_all = semaphore(ALL_ACCOUNTS_MAX);
+        let refusals = semaphore(REFUSALS_MAX);
         // The semaphore of each connected account, by UID. An owner (root or the node's own
         // account) needs a permit from `of_owners`. Any other account needs one from here and one
         // from `of_all`.
@@ -122,16 +123,19 @@ impl AccountSocket {
                     continue;
                 }
             };
+
             let take = |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_owned().ok();
             let taken = if socket::is_owner(credentials.user) {
                 take(&of_owners).map(|permit| (permit, None))
             } else {
                 of_accounts.retain(|_, permits| permits.strong_count() > 0);
                 let entry = of_accounts.entry(credentials.user).or_default();
-                let own = entry.upgrade().unwrap_or_else(|| permits(PER_ACCOUNT_MAX));
-                *entry = Arc::downgrade(&own);
-                take(&own).and_then(|permit| Some((permit, Some(take(&of_all)?))))
+                let of_account = entry.upgrade().unwrap_or_else(|| semaphore(PER_ACCOUNT_MAX));
+                *entry = Arc::downgrade(&of_account);
+                take(&of_account).and_then(|permit| Some((permit, Some(take(&of_all)?))))
             };
+
+            // Each task holds its permits until its connection has closed.
             if let Some(permits) = taken {
                 let serving =
                     Arc::clone(&self.host).serve_account(stream, credentials, api.clone());
@@ -151,8 +155,8 @@ impl Host {
         peer: Credentials,
         api: Api<B>,
     ) {
-        // The memory budget cancels `cut` if it has to disconnect this client.
         let changes = self.trust.changes();
+        // The memory budget cancels `cut` if it has to disconnect this client.
         let cut = CancellationToken::new();
         let name = account_user(peer.user, &self.node);
         let is_owner = socket::is_owner(peer.user);

@@ -172,10 +172,12 @@ async fn serve_connection(
     let (mut from, mut to) = stream.into_split();
     let opening = tokio::time::timeout(COMMAND_WAIT_MAX, read_opening(&mut from, &mut to));
     let (login, command) = opening.await??;
-    let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+    let no_address = SocketAddr::from(([0, 0, 0, 0], 0));
     let request = ExecRequest::Exec(command);
-    let (session, mut attachment) = ExecSession::detached_for(principal, nowhere, request, holder);
+    let (session, mut attachment) =
+        ExecSession::detached_for(principal, no_address, request, holder);
     start(session, login);
+
     let (input, mut output) = attachment.streams();
     // Reading needs no timeout. A client may pause indefinitely, and if it exits, the kernel closes
     // its end of the socket.
@@ -210,8 +212,8 @@ async fn serve_connection(
         Ok(())
     };
     tokio::select! {
-        given = read_input => given,
-        taken = write_output => taken,
+        result = read_input => result,
+        result = write_output => result,
         () = input.cut_off() => Ok(()),
     }
 }

@@ -8,6 +8,9 @@
 //!
 //! A channel is *full* when it has too many requests or bytes in flight (see [`super::load`]).
 //!
+//! A watch is a series of long polls. A *push* is a poll that the node repeats on the client's
+//! behalf; see [`push`].
+//!
 //! Large messages are decoded and encoded on worker threads. While a large frame is being decoded
 //! or the channel is full, later frames are queued in order. Only lease renewals skip that queue.
 
@@ -99,9 +102,10 @@ impl<B: Backend> Calls<B> {
                 state.is_paused = state.has_queue() || !state.has_space(&self.output);
                 // While input is paused, frames are still queued up to this many bytes. If the node
                 // is short of memory, queueing stops after one frame.
-                let most =
+                let queue_bytes_max =
                     || if self.output.holder().has_backpressure() { 1 } else { WAITING_BYTES_MAX };
-                if (state.is_paused && state.waiting_bytes >= most()) || state.corrupt.is_some() {
+                let is_queue_full = state.is_paused && state.waiting_bytes >= queue_bytes_max();
+                if is_queue_full || state.corrupt.is_some() {
                     break;
                 }
                 !state.is_paused
@@ -134,9 +138,9 @@ impl<B: Backend> Calls<B> {
         has_more: bool,
         now: Instant,
     ) -> Result<(), Failure> {
-        let may_pass =
+        let may_skip_queue =
             || is_renewal(&body) && self.lock().in_flight() < IN_FLIGHT_MAX + RENEWALS_MAX;
-        if (may_start && !is_large(&body)) || may_pass() {
+        if (may_start && !is_large(&body)) || may_skip_queue() {
             return self.start_small(
                 ReadyFrame { body, is_repeated: false, waited: Duration::ZERO },
                 has_more,
@@ -219,6 +223,7 @@ impl<B: Backend> Calls<B> {
     ) {
         let deadline = started + timeout;
         let facts = request.request.properties();
+        // A list has its own timers, so it is never overdue.
         let overdue = facts.scan().is_none().then(|| deadline + GRACE);
         let role = match facts.effect {
             Effect::Write { .. } => Handling::Plain,
@@ -235,6 +240,7 @@ impl<B: Backend> Calls<B> {
         let bytes = if is_poll { 0 } else { bytes };
         let call = Call { bytes, writes, overdue, ..Call::new(id, name, role, started) };
         let ticket = self.enter(call, has_more);
+
         if is_poll && self.lock().polls > POLLS_MAX {
             let message = format!("this connection already has {POLLS_MAX} watches");
             return self.end(ticket, Err(Failure::new(Code::Busy, message, "add a connection")));
@@ -248,6 +254,7 @@ impl<B: Backend> Calls<B> {
             self.access.caller().activity().refused(Resource::Buffers);
             return self.end(ticket, Err(Failure::new(Code::Busy, message, hint)));
         }
+
         if !data::needs_task(&self.access, &request) {
             return self.executor.submit(&self.access, request, deadline, self.callback(ticket));
         }
@@ -296,8 +303,11 @@ impl<B: Backend> Calls<B> {
         }
         state.has_more = has_more;
         state.bytes += call.bytes;
-        state.polls += usize::from(matches!(call.role, Handling::Poll(..)));
-        state.repeats += usize::from(matches!(call.role, Handling::Repeated));
+        match call.role {
+            Handling::Poll(..) => state.polls += 1,
+            Handling::Repeated => state.repeats += 1,
+            Handling::Plain | Handling::Renewal | Handling::Read(_) => {}
+        }
         state.last_ticket += 1;
         state.running.insert(state.last_ticket, Box::new(call));
         state.last_ticket
@@ -323,8 +333,9 @@ impl<B: Backend> Calls<B> {
                 state.polls -= 1;
                 // Drop the events rather than buffer them for a slow client, which will poll again.
                 if is_too_much || state.unsent_bytes >= load::CHANNEL_BYTES_MAX {
-                    let none = Events { events: Vec::new(), next: *next };
-                    (result, size) = (result.map(|_| Response::Events(none)), Size::default());
+                    let empty_page = Events { events: Vec::new(), next: *next };
+                    result = result.map(|_| Response::Events(empty_page));
+                    size = Size::default();
                 }
                 // Discard the continuation unless the poll has credit for another page.
                 push.take_if(|push| !state.pushes.advance(push, &result, size.shared));
@@ -336,10 +347,14 @@ impl<B: Backend> Calls<B> {
                 return self.wake_task.notify_one();
             }
             role => {
-                state.repeats -= usize::from(matches!(role, Handling::Repeated));
+                if matches!(role, Handling::Repeated) {
+                    state.repeats -= 1;
+                }
                 self.executor.count(call.name, call.started, result.as_ref().err());
             }
         }
+
+        // If the channel is otherwise idle, try to send the response without waking its task.
         let is_list = matches!(result, Ok(Response::Listed(_)));
         let is_alone = state.in_flight() == 0 && !state.has_more && !state.is_paused;
         let bytes = RESPONSE_BYTES + size.shared;
@@ -355,6 +370,8 @@ impl<B: Backend> Calls<B> {
             }
             return;
         }
+
+        // Queue the response for the channel's task.
         call.size = size;
         state.bytes += size.total();
         state.unsent_bytes += size.total();
@@ -373,8 +390,9 @@ impl<B: Backend> Calls<B> {
         let mut pushes = Vec::new();
         while out.len() < OUTPUT_BYTES {
             let mut state = self.lock();
-            let may_go = |(call, _): &mut (Box<Call>, _)| large.is_none() || !call.size.is_large();
-            let Some((mut call, result)) = state.unsent.pop_front_if(may_go) else { break };
+            let can_encode =
+                |(call, _): &mut (Box<Call>, _)| large.is_none() || !call.size.is_large();
+            let Some((mut call, result)) = state.unsent.pop_front_if(can_encode) else { break };
             state.bytes -= call.bytes + call.size.total();
             state.unsent_bytes -= call.size.total();
             let held = state.held.bytes() - call.size.own;
@@ -470,6 +488,7 @@ pub(super) async fn serve<B: Backend>(
     let consumer = Arc::clone(calls);
     let mut reader = Reader::new(output.holder());
     stdin.divert(move |bytes| consumer.take(&mut reader, bytes));
+
     let mut lists = FuturesUnordered::new();
     let mut decoding = None;
     let mut encoding = None;
@@ -486,13 +505,14 @@ pub(super) async fn serve<B: Backend>(
         if has_sent && !calls.send_replies(responses).await {
             return;
         }
+
         let (failure, is_idle, alarm) = {
             let state = &mut *calls.lock();
             // Once the input has ended, this task must exit after the last response. Setting
             // `is_paused` makes `end` pass every response to this task instead of sending it.
             state.is_paused |= has_ended;
-            let may_begin = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
-            let begun = state.lists.drain(..may_begin).chain(state.others.drain(..));
+            let new_lists = LISTS_MAX.saturating_sub(lists.len()).min(state.lists.len());
+            let begun = state.lists.drain(..new_lists).chain(state.others.drain(..));
             lists.extend(begun.map(|deferred| calls.finish(deferred)));
             let is_idle = state.in_flight() + state.polls == 0 && !state.has_queue();
             (state.corrupt.clone(), is_idle && encoding.is_none(), state.alarm)
@@ -502,6 +522,7 @@ pub(super) async fn serve<B: Backend>(
         } else if has_ended && is_idle {
             return finish(output, 0).await;
         }
+
         let is_armed = alarm.arm(timer.as_mut());
         // There is no idle timeout, because a client may keep an unused channel open.
         tokio::select! {
@@ -522,6 +543,7 @@ pub(super) async fn serve<B: Backend>(
             }
             () = calls.wake_task.notified() => {}
             () = stdin.changed() => {}
+            // More responses may be waiting, so continue without blocking.
             () = std::future::ready(()), if has_sent => {}
         }
     }

@@ -65,9 +65,10 @@ impl Pushes {
         if let Ok(Response::Events(page)) = result
             && !page.events.is_empty()
             && push.started.elapsed() < PUSH_TIME_MAX
-            && let Some(left) = push.credit.after_page(bytes)
+            && let Some(credit) = push.credit.after_page(bytes)
         {
-            (push.credit, push.poll.from) = (left, page.next);
+            push.credit = credit;
+            push.poll.from = page.next;
             return true;
         }
         self.0.remove(&push.poll.watcher);

@@ -166,8 +166,8 @@ impl State {
         let bytes = WAITING_FRAME_BYTES + body.len();
         self.waiting_bytes += bytes;
         self.held.set(self.held.bytes() + bytes);
-        if is_dropped { &mut self.dropped } else { &mut self.waiting }
-            .push_back((body, Instant::now()));
+        let queue = if is_dropped { &mut self.dropped } else { &mut self.waiting };
+        queue.push_back((body, Instant::now()));
     }
 
     /// Dequeues the next frame if the channel has capacity for it.

@@ -143,6 +143,7 @@ impl Census {
                 .and_then(|_| limit(&Tenant::named(&tenant.certificate))),
             ..UserRow::default()
         };
+
         for (name, sample) in nodes {
             let Some(sample) = sample else {
                 silent.push(name);
@@ -161,10 +162,12 @@ impl Census {
                 row.refused_by = cause.or(row.refused_by.take());
             }
         }
+
         for (certificate, user, count) in leases.into_iter().flatten() {
             let tenant = Tenant::from_names(&certificate, user.as_deref());
             rows.entry(tenant).or_insert_with_key(empty).leases = Some(count);
         }
+
         for name in limits.keys() {
             // Add an empty row for each rate limit whose tenant is idle. A name in `limits` can be
             // ambiguous, because both certificate names and user names may contain slashes. If any
@@ -176,6 +179,7 @@ impl Census {
                 rows.insert(tenant.clone(), empty(tenant));
             }
         }
+
         let mut rows: Vec<_> = rows.into_iter().collect();
         rows.sort_by_cached_key(|(_, row)| Reverse(load(row)));
         Census { rows, more, silent }

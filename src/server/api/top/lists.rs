@@ -139,7 +139,8 @@ async fn last_changes<B: Backend>(
         && let Some(revision) = next.take()
     {
         let mut lookback = Lookback::new(KeyRange::key(key));
-        (lookback.from, lookback.last) = (Some(Position::at(revision)), Some(revision));
+        lookback.from = Some(Position::at(revision));
+        lookback.last = Some(revision);
         let page =
             executor.request(access, Request::History(Box::new(lookback)).into(), deadline).await;
         if let Ok(Response::Changes(page)) = page
@@ -190,16 +191,16 @@ pub(super) async fn locks<B: Backend>(
 
 /// Lists the locks and leases under `prefix`. The locks are found through the keys of all leases.
 fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
-    // `left` is how many more leases and keys may be examined.
     let mut names = BTreeSet::new();
     let mut leases = Vec::new();
-    let mut left = EXAMINED_MAX;
+    // How many more leases and keys may be examined.
+    let mut budget = EXAMINED_MAX;
     // The candidates of each lock, with their leases.
     let mut queues: BTreeMap<Vec<u8>, Vec<(Bytes, LeaseId)>> = BTreeMap::new();
     for (lease, keys) in store.leases_with_keys() {
-        let Some(for_keys) = left.checked_sub(1) else { break };
-        let mut keys: Vec<Bytes> = keys.take(for_keys).collect();
-        left = for_keys - keys.len();
+        let Some(keys_max) = budget.checked_sub(1) else { break };
+        let mut keys: Vec<Bytes> = keys.take(keys_max).collect();
+        budget = keys_max - keys.len();
         let is_shown = |key: &Bytes| key.starts_with(prefix) && access.may_read(key);
         for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
             queues.entry(name.to_vec()).or_default().push((key.clone(), lease.id));
@@ -215,10 +216,11 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
             leases.push(lease_row(store, access, &lease, &keys));
         }
     }
+
     let all = names.iter().flat_map(|name| contenders(store, access, name, &queues[name]));
     let mut contenders: Vec<Contender> = all.take(ROWS_MAX + 1).collect();
     let lease_count = store.leases().count;
-    let more = contenders.len().max(leases.len()) > ROWS_MAX || left == 0;
+    let more = contenders.len().max(leases.len()) > ROWS_MAX || budget == 0;
     contenders.truncate(ROWS_MAX);
     leases.truncate(ROWS_MAX);
     Locks { contenders, leases, lease_count, more }

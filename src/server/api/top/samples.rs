@@ -84,8 +84,8 @@ impl Samples {
 
     pub(in crate::api) fn own(&self, backend: &impl Backend) -> Sample {
         let Metrics { api, log, coordination, .. } = &*self.metrics;
-        let own = backend.status();
-        let mut status = status::report(&own);
+        let node_status = backend.status();
+        let mut status = status::report(&node_status);
         let member_count = status.members.len();
         // Put the members that have a role first, so that truncation drops the others.
         status.members.sort_by_key(|member| member.roles.is_empty());
@@ -95,7 +95,7 @@ impl Samples {
         Sample {
             status,
             member_count,
-            margin: own.margin.as_ref().map(|it| it.nodes),
+            margin: node_status.margin.as_ref().map(|it| it.nodes),
             at_seconds: self.started.elapsed().as_secs_f64(),
             reads: merged(&READS.map(|verb| api.seconds_of(verb))),
             writes: merged(&WRITES.map(|verb| api.seconds_of(verb))),
@@ -131,7 +131,7 @@ impl Samples {
     /// Returns this node's sample and the samples of the peers that responded.
     pub(super) async fn of_cluster(&self, backend: &impl Backend) -> (Sample, Vec<Sample>) {
         let Gathered { links, last } = &mut *self.gathered.lock().await;
-        if let Some((_, own, peers)) = last.as_ref().filter(|last| last.0.elapsed() < CACHE_TTL) {
+        if let Some((_, own, peers)) = last.as_ref().filter(|(at, ..)| at.elapsed() < CACHE_TTL) {
             return (own.clone(), peers.clone());
         }
         let own = self.own(backend);

@@ -72,16 +72,16 @@ pub(super) async fn in_background<T: Send + 'static>(
 ) -> Option<T> {
     static QUEUE: LazyLock<mpsc::Sender<Box<dyn FnOnce() + Send>>> = LazyLock::new(|| {
         let (queue, mut waiting) = mpsc::channel::<Box<dyn FnOnce() + Send>>(VIEWS_MAX);
-        let _else_the_queue_closes =
-            std::thread::Builder::new().name("top".into()).spawn(move || {
-                // On Linux, this sets the priority of the calling thread only; see setpriority(2).
-                if cfg!(target_os = "linux") {
-                    let _only_a_hint = rustix::process::setpriority_process(None, 19);
-                }
-                while let Some(work) = waiting.blocking_recv() {
-                    run_with_cooldown(work);
-                }
-            });
+        // If the thread cannot start, `waiting` is dropped, and sending to the queue fails.
+        let _ = std::thread::Builder::new().name("top".into()).spawn(move || {
+            // On Linux, this sets the priority of the calling thread only; see setpriority(2).
+            if cfg!(target_os = "linux") {
+                let _ = rustix::process::setpriority_process(None, 19);
+            }
+            while let Some(work) = waiting.blocking_recv() {
+                run_with_cooldown(work);
+            }
+        });
         queue
     });
     let (done, result) = oneshot::channel();

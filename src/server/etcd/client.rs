@@ -117,6 +117,7 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
             peer: None,
         });
     }
+
     const FORMS: &str =
         "expected a single endpoint: HOST:PORT, http://HOST:PORT, https://HOST:PORT or unix://PATH";
     let unusable = |why| Status::new(INVALID_ARGUMENT, why);
@@ -129,6 +130,7 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
     };
     let authority = uri.authority().filter(|it| !it.as_str().contains([',', '@']));
     let authority = authority.ok_or_else(|| unavailable(FORMS))?;
+
     let host = authority.host().trim_matches(['[', ']']);
     let addresses =
         paxos_ssh_interface::names::look_up(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await;
@@ -139,6 +141,7 @@ async fn dial(endpoint: &str, files: &TlsFiles, protocol: &[u8]) -> Result<Diall
         _ => unavailable(error),
     })?;
     let peer = stream.peer_addr().ok();
+
     let Some(connector) = connector else {
         return Ok(Dialled { stream: Box::new(stream), base: format!("http://{authority}"), peer });
     };
@@ -243,9 +246,14 @@ impl ResponseStream {
                 return self.splitter.end().map(|()| None);
             };
             let frame = frame.map_err(|error| broken(&error))?;
-            frame.data_ref().into_iter().for_each(|bytes| self.splitter.push(bytes));
-            let status = frame.trailers_ref().and_then(Status::of_headers);
-            status.filter(|status| status.code != OK).map_or(Ok(()), Err)?;
+            if let Some(bytes) = frame.data_ref() {
+                self.splitter.push(bytes);
+            }
+            if let Some(status) = frame.trailers_ref().and_then(Status::of_headers)
+                && status.code != OK
+            {
+                return Err(status);
+            }
         }
     }
 }

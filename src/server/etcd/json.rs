@@ -166,7 +166,9 @@ impl<T: Json> Json for Vec<T> {
     fn write(&self, names: Names, out: &mut Vec<u8>) {
         out.push(b'[');
         for (at, value) in self.iter().enumerate() {
-            out.extend((at > 0).then_some(b','));
+            if at > 0 {
+                out.push(b',');
+            }
             value.write(names, out);
         }
         out.push(b']');
@@ -203,6 +205,12 @@ impl<T: Json> Json for Box<T> {
 /// an enum, `some of NAMES` is a repeated enum, and `boxed Name` is a message in a `Box`. The macro
 /// has no syntax for a protobuf `oneof`. Declare each alternative as an ordinary field, which has
 /// the same wire encoding.
+///
+/// The internal rules process one field at a time. `@fields` reads the field's number and name,
+/// `@kind` maps its kind to a Rust type and prost attributes, and `@add` appends the result to the
+/// list of finished fields. When no field is left, the first `@fields` rule emits the struct. In
+/// the `@kind` rules, `$n` is the message's name, `$d` the finished fields, `$f` the current field,
+/// and `$r` the remaining input.
 macro_rules! messages {
     ($($name:ident { $($fields:tt)* })*) => { $(messages!(@fields $name [] $($fields)*);)* };
     (@fields $name:ident [$(($field:ident $json:expr; $type:ty; $names:expr; $($prost:tt)*))*]) => {

@@ -23,7 +23,7 @@ impl Listen {
     /// Parses a comma-separated list of addresses or URLs. An address without a scheme uses TLS if
     /// `has_certificate` is set. The error tells the user how to correct the input.
     pub fn list(text: &str, has_certificate: bool) -> Result<Vec<Listen>, String> {
-        let one = |text: &str| {
+        let parse = |text: &str| {
             let text = text.trim().trim_end_matches('/').to_ascii_lowercase();
             let (is_tls, address) = match text.split_once("://") {
                 Some((scheme @ ("http" | "https"), address)) => (scheme == "https", address),
@@ -32,12 +32,13 @@ impl Listen {
             let local = address.strip_prefix("localhost:").map(|port| format!("127.0.0.1:{port}"));
             Some(Listen { address: local.as_deref().unwrap_or(address).parse().ok()?, is_tls })
         };
-        let all = text.split(',').map(one).collect::<Option<Vec<Listen>>>().ok_or(
+        let all = text.split(',').map(parse).collect::<Option<Vec<Listen>>>().ok_or(
             "use an address and port, such as 127.0.0.1:2379, or comma-separated URLs, such as \
              https://10.0.0.1:2379,http://127.0.0.1:2379",
         )?;
-        let repeats = |at: usize| all[..at].iter().any(|earlier| earlier.overlaps(all[at]));
-        if all.len() > PORTS_MAX || (1..all.len()).any(repeats) {
+        let overlaps_earlier =
+            |at: usize| all[..at].iter().any(|earlier| earlier.overlaps(all[at]));
+        if all.len() > PORTS_MAX || (1..all.len()).any(overlaps_earlier) {
             return Err(format!("list at most {PORTS_MAX} addresses, which must not overlap"));
         }
         Ok(all)
@@ -47,14 +48,15 @@ impl Listen {
     /// `127.0.0.1:2379`. Such a pair must be rejected. Otherwise the sidecar would bind the first
     /// address, and could then wait forever for a port that it holds itself.
     pub fn overlaps(self, other: Listen) -> bool {
-        let includes = |one: IpAddr, other: IpAddr| {
-            one == other || (one.is_unspecified() && (one.is_ipv6() || other.is_ipv4()))
+        // `::` includes every address, and `0.0.0.0` includes every IPv4 address.
+        let includes = |outer: IpAddr, inner: IpAddr| {
+            outer == inner || (outer.is_unspecified() && (outer.is_ipv6() || inner.is_ipv4()))
         };
-        let one = self.address;
-        let other = other.address;
-        one.port() != 0
-            && one.port() == other.port()
-            && (includes(one.ip(), other.ip()) || includes(other.ip(), one.ip()))
+        let ours = self.address;
+        let theirs = other.address;
+        ours.port() != 0
+            && ours.port() == theirs.port()
+            && (includes(ours.ip(), theirs.ip()) || includes(theirs.ip(), ours.ip()))
     }
 
     /// Returns whether the address is reachable from other hosts, that is, not a loopback address.

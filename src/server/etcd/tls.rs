@@ -303,8 +303,8 @@ impl Verifier<dyn ClientCertVerifier> {
             // certificate that the anchor was built from. Compare pointers instead of values: an
             // anchor omits the key usages and the path length, so two different certificates can
             // yield equal anchors.
-            let root = roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
-            let root = signers[root.ok_or(webpki::Error::UnknownIssuer)?];
+            let index = roots.iter().position(|root| std::ptr::eq(root, path.anchor()));
+            let root = signers[index.ok_or(webpki::Error::UnknownIssuer)?];
             let intermediates = Vec::from_iter(path.intermediate_certificates().map(|it| it.der()));
             for (below, ca) in intermediates.iter().chain([root]).enumerate() {
                 let ca = CertFields::of(ca).ok_or(webpki::Error::BadDer)?;
@@ -316,9 +316,16 @@ impl Verifier<dyn ClientCertVerifier> {
             Ok(())
         };
         let Ok(client) = EndEntityCert::try_from(certificate) else { return Err(None) };
-        let all = self.algorithms.all;
-        let path =
-            client.verify_for_usage(all, &roots, chain, time, ForClients, None, Some(&check_path));
+        let algorithms = self.algorithms.all;
+        let path = client.verify_for_usage(
+            algorithms,
+            &roots,
+            chain,
+            time,
+            ForClients,
+            None,
+            Some(&check_path),
+        );
         path.map(drop).map_err(|_| refusal.take())
     }
 }
@@ -337,9 +344,9 @@ impl ClientCertVerifier for Verifier<dyn ClientCertVerifier> {
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        for one in chain.iter().chain([certificate]) {
-            let one = CertFields::of(one).ok_or(CertificateError::BadEncoding)?;
-            if is_revoked(&self.revoked, &one) {
+        for presented in chain.iter().chain([certificate]) {
+            let fields = CertFields::of(presented).ok_or(CertificateError::BadEncoding)?;
+            if is_revoked(&self.revoked, &fields) {
                 return Err(CertificateError::Revoked.into());
             }
         }

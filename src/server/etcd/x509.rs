@@ -137,8 +137,8 @@ impl<'a> CertFields<'a> {
         let fields = signed_fields(certificate)?;
         // Version 1 omits the version field, so it starts with the serial number.
         let is_version_1 = fields.first()?.tag() == Tag::Integer;
-        let [serial, _, issuer, validity, subject, key, ..] = fields[usize::from(!is_version_1)..]
-        else {
+        let serial_at = if is_version_1 { 0 } else { 1 };
+        let [serial, _, issuer, validity, subject, key, ..] = fields[serial_at..] else {
             return None;
         };
         let [from, until] = parts(validity)?[..] else { return None };
@@ -233,7 +233,8 @@ impl<'a> CertFields<'a> {
 /// The attributes of a name, each as its object identifier and its value in lower case.
 type Attributes = BTreeSet<(Vec<u8>, String)>;
 
-/// Returns `None` if a value is not in ASCII or UTF-8, and so cannot be compared.
+/// Parses an X.509 name. Returns `None` if a value is not in ASCII or UTF-8, and so cannot be
+/// compared.
 fn attributes(name: AnyRef<'_>) -> Option<Attributes> {
     let all = parts(name)?.into_iter().filter_map(parts).flatten().filter_map(parts);
     all.map(|attribute| match attribute[..] {

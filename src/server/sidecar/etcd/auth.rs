@@ -125,8 +125,9 @@ impl Authenticator {
         let client_info = &at.client_info;
         let is_valid = user.is_some();
         // Rate-limit the attempt, unless it repeats this connection's last valid token.
-        if !is_valid || !client_info.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into())
-        {
+        let is_repeated =
+            is_valid && client_info.login.load().as_ref().is_some_and(|it| it.ct_eq(login).into());
+        if !is_repeated {
             let _waiting = at.charge_anonymous()?;
             self.limiter.admit(client_info.source, (!is_valid).then_some(login)).await?;
             if is_valid {
@@ -174,15 +175,15 @@ pub(super) async fn authenticate(
     at: &Connection,
     AuthenticateRequest { name, password }: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Status> {
-    let guard = at.listener.auth.as_ref().ok_or(Status::NO_AUTHENTICATION)?;
-    let token = match &guard.method {
+    let auth = at.listener.auth.as_ref().ok_or(Status::NO_AUTHENTICATION)?;
+    let token = match &auth.method {
         AuthMethod::Token(_) => digest(&[password.as_bytes()]),
         AuthMethod::Users(users) => users.login_for(&name, password.as_bytes()).await,
     };
-    if guard.user(at, token.as_bytes()).await?.is_none() {
+    if auth.user(at, token.as_bytes()).await?.is_none() {
         // Log messages are rate-limited per user. Count all unknown names as one user, because a
         // client could otherwise flood the log by inventing names.
-        let (tenant, why) = match &guard.method {
+        let (tenant, why) = match &auth.method {
             AuthMethod::Users(users) if users.named(&name).is_some() => {
                 (&*name, "sent the wrong password")
             }
@@ -229,7 +230,8 @@ impl Token {
         self.known.lock().await.read = None;
     }
 
-    /// Returns the current secret. If it has changed, closes the streams of the previous one.
+    /// Returns the current secret. If it has changed, closes the streams of the clients that logged
+    /// in with the previous secret.
     async fn current(&self) -> Result<MutexGuard<'_, KnownToken>, Status> {
         let mut known = self.known.lock().await;
         if known.read.is_none_or(|read| read.elapsed() >= CACHE_TTL) {
@@ -255,7 +257,8 @@ impl Token {
     /// arrives.
     pub(super) async fn keep_reloading(self, stop: CancellationToken) {
         while stop.run_until_cancelled(tokio::time::sleep(CACHE_TTL)).await.is_some() {
-            let _reported_to_the_next_call = self.current().await.is_ok();
+            // Ignore an error here. The next call reads the file again, and gets the error itself.
+            let _ = self.current().await.is_ok();
         }
     }
 }

@@ -40,6 +40,7 @@ const CODES_BY_LENGTH: [u64; 30] = [
     0, 4,
 ];
 
+/// Returns the length that the Huffman-coded string `coded` has after decoding.
 fn huffman_length(coded: &[u8]) -> usize {
     // Count the symbols without decoding them. Suppose that `n` bits of the current symbol have
     // been read. `beyond` is then the value of those bits minus the smallest `n`-bit code. If
@@ -51,8 +52,15 @@ fn huffman_length(coded: &[u8]) -> usize {
     for bit in coded.iter().flat_map(|byte| (0..8).rev().map(move |at| byte >> at & 1)) {
         beyond = 2 * beyond + u64::from(bit);
         match beyond.checked_sub(CODES_BY_LENGTH[bits]) {
-            Some(rest) => (bits, beyond) = (bits + 1, rest),
-            None => (symbols, bits, beyond) = (symbols + 1, 0, 0),
+            Some(rest) => {
+                bits += 1;
+                beyond = rest;
+            }
+            None => {
+                symbols += 1;
+                bits = 0;
+                beyond = 0;
+            }
         }
     }
     symbols
@@ -60,9 +68,9 @@ fn huffman_length(coded: &[u8]) -> usize {
 
 /// Decodes an HPACK integer with a prefix of `bits` bits (RFC 7541 §5.1).
 fn number(block: &mut &[u8], bits: u32) -> Option<usize> {
-    let most = (1 << bits) - 1;
-    let mut number = usize::from(block.try_get_u8().ok()?) & most;
-    if number < most {
+    let prefix_max = (1 << bits) - 1;
+    let mut number = usize::from(block.try_get_u8().ok()?) & prefix_max;
+    if number < prefix_max {
         return Some(number);
     }
     for shift in [0, 7, 14] {
@@ -85,9 +93,10 @@ fn string<'a>(block: &mut &'a [u8]) -> Option<(&'a [u8], bool)> {
 /// Returns a copy of a HEADERS frame with the authority replaced, or `None` if the frame has no
 /// literal authority.
 fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
-    let has = |flag: u8| usize::from(frame[4] & flag != 0);
-    // Skip the frame header, and the optional pad length (1 byte) and priority (5 bytes).
-    let mut block = frame.get(HEAD_BYTES + has(PADDED) + 5 * has(PRIORITY)..)?;
+    let flags = frame[4];
+    let pad_length_bytes = if flags & PADDED != 0 { 1 } else { 0 };
+    let priority_bytes = if flags & PRIORITY != 0 { 5 } else { 0 };
+    let mut block = frame.get(HEAD_BYTES + pad_length_bytes + priority_bytes..)?;
     loop {
         // The first byte gives the kind of field (RFC 7541 §6). In order: an index, a literal that
         // is added to the table, a table size update, and any other literal.
@@ -116,8 +125,9 @@ fn overwritten(frame: &[u8]) -> Option<Vec<u8>> {
             }
             out.put_bytes(b'x', length);
             out.extend_from_slice(block);
-            let length = (out.len() - HEAD_BYTES) as u32;
-            out[..3].copy_from_slice(&length.to_be_bytes()[1..]);
+            // A frame starts with the 24-bit length of its payload.
+            let payload_length = (out.len() - HEAD_BYTES) as u32;
+            out[..3].copy_from_slice(&payload_length.to_be_bytes()[1..]);
             return Some(out);
         }
     }
@@ -138,8 +148,13 @@ pub(super) struct AnyAuthority<R> {
 
 impl<R> AnyAuthority<R> {
     pub(super) fn new(reader: R) -> AnyAuthority<R> {
-        let (has_begun, passing, input, output) = Default::default();
-        AnyAuthority { reader, has_begun, passing, input, output }
+        AnyAuthority {
+            reader,
+            has_begun: false,
+            passing: 0,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+        }
     }
 
     /// Filters as much of `input` into `output` as possible. An incomplete HEADERS frame stays in
@@ -155,11 +170,12 @@ impl<R> AnyAuthority<R> {
                     return;
                 }
                 let is_http2 = self.input.starts_with(PREFACE);
-                (self.has_begun, self.passing) =
-                    (true, if is_http2 { PREFACE.len() } else { usize::MAX });
+                self.has_begun = true;
+                self.passing = if is_http2 { PREFACE.len() } else { usize::MAX };
             } else {
                 let Some(mut head) = self.input.get(..HEAD_BYTES) else { return };
                 let length = head.get_uint(3) as usize;
+                // `get_uint` has consumed the length, so `head` now starts with the frame's type.
                 if head[0] == HEADERS && length <= FRAME_BYTES_MAX {
                     let Some(frame) = self.input.get(..HEAD_BYTES + length) else { return };
                     if let Some(frame) = overwritten(frame) {

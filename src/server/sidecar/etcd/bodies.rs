@@ -86,7 +86,9 @@ impl Input {
     async fn fill(&mut self) -> Result<bool, Status> {
         let Some(frame) = self.body.frame().await else { return Ok(false) };
         let frame = frame.map_err(|_client_is_gone| Status::CANCELLED)?;
-        frame.data_ref().into_iter().for_each(|bytes| self.splitter.push(bytes));
+        if let Some(bytes) = frame.data_ref() {
+            self.splitter.push(bytes);
+        }
         self.charge.set(self.charge.bytes().max(CALL_BYTES + self.splitter.pending()));
         Ok(true)
     }
@@ -291,7 +293,10 @@ impl Body for ResponseBody {
         {
             match ready!(stream.poll_recv(context)).unwrap_or(Err(Status::STOPPED)) {
                 Ok(chunks) => self.ready = chunks,
-                Err(status) => (self.stream, self.end) = (None, Some(status)),
+                Err(status) => {
+                    self.stream = None;
+                    self.end = Some(status);
+                }
             }
         }
         if let Some(chunk) = self.ready.pop_front() {

@@ -59,6 +59,7 @@ pub(super) async fn handle(
     if let Some(response) = early_response(&head, format) {
         return response;
     }
+
     let listener = &call.0.listener;
     let path = head.uri.path();
     let method = match method_at(format, path) {
@@ -74,6 +75,7 @@ pub(super) async fn handle(
             return listener.etcd.page(&head.uri).await.unwrap_or_else(|| refuse(status));
         }
     };
+
     let needs_leader = needs_leader(&head.headers);
     let (share, permit) = match admit(&call.0, method, &head.headers, needs_leader).await {
         Ok(admitted) => admitted,
@@ -84,6 +86,7 @@ pub(super) async fn handle(
         }
     };
     let Some(call) = call.admitted() else { return refuse(Status::STOPPED) };
+
     let charge = account(&call.0, &share, method).charge(CALL_BYTES);
     let is_small = method.is_stream() || needs_no_login(method);
     let mut input = Input::new(Arc::clone(&share.etcd), body, format, is_small, charge);
@@ -92,6 +95,7 @@ pub(super) async fn handle(
         tokio::spawn(stream((call, permit), share, method, needs_leader, input, sink));
         return ResponseBody::stream(format, queued).await;
     }
+
     let serving = serve_one(&call.0, &share, method, &head.headers, format, &mut input);
     let serving = while_admitted(serving, &call.0, &share, permit.as_deref());
     let served = match time_limit(&head.headers) {
@@ -134,8 +138,8 @@ fn early_response(head: &Parts, format: Format) -> Option<Response<ResponseBody>
         let status = Status::fixed(PERMISSION_DENIED, "paxos: web pages may not use etcd's API");
         return Some(refuse(status));
     }
-    if let Some((status, why)) =
-        framing::refusal(&head.method, &head.headers).filter(|_| format == Format::Json)
+    if let Some((status, why)) = framing::refusal(&head.method, &head.headers)
+        && format == Format::Json
     {
         let mut response = refuse(Status::new(INVALID_ARGUMENT, format!("paxos: {why}")));
         *response.status_mut() = status;
@@ -233,9 +237,9 @@ async fn admit(
     headers: &HeaderMap,
     needs_leader: bool,
 ) -> Result<(Arc<UserResources>, Option<Arc<RevocablePermit>>), Status> {
-    let etcd = match connection.listener.auth.as_ref().filter(|_| !needs_no_login(method)) {
-        Some(guard) => Box::pin(guard.check(connection, headers)).await?,
-        None => Arc::clone(&connection.listener.etcd),
+    let etcd = match &connection.listener.auth {
+        Some(auth) if !needs_no_login(method) => Box::pin(auth.check(connection, headers)).await?,
+        _ => Arc::clone(&connection.listener.etcd),
     };
     let share = connection.share(etcd);
     let waits = &connection.listener.waits;
@@ -246,6 +250,7 @@ async fn admit(
     let waiting = account(connection, &share, method).charge(CALL_BYTES);
     wait_until_ready(etcd, method, needs_leader).await?;
     drop(waiting);
+
     let permit = match method {
         Method::Watch | Method::Observe | Method::Lock | Method::Campaign => {
             Some(share.wait(waits).await?)
@@ -268,10 +273,10 @@ async fn admit(
 async fn wait_until_ready(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
     // Serve `Authenticate` even if the sidecar is not ready. etcd's Go client logs in before
     // resuming a stream, and abandons the stream if the login fails.
-    let needs_keys =
+    let needs_ready =
         !matches!(method, Method::HealthCheck | Method::HealthWatch | Method::Authenticate);
     let mut since = None;
-    while needs_keys && etcd.unready_reason().is_some() {
+    while needs_ready && etcd.unready_reason().is_some() {
         if etcd.drain.begun.is_cancelled() {
             return Err(Status::STOPPED);
         } else if !etcd.is_starting() && (needs_leader || !method.is_stream()) {
@@ -331,6 +336,7 @@ async fn stream(
         Method::HealthWatch => etcd.watch_health(&mut input, &sink).boxed(),
         _ => async { etcd.observe(input.next().await?.unwrap_or_default(), &sink).await }.boxed(),
     };
+
     let mut has_leader = etcd.has_leader.subscribe();
     // Keep-alive streams outlast the drain, so that leases do not expire early.
     let shutdown = if method == Method::KeepAlive { &etcd.stop } else { &etcd.drain.begun };
@@ -347,6 +353,7 @@ async fn stream(
         ended = serving => ended.err().unwrap_or(Status::SUCCESS),
         status = when_woken(interrupted) => status,
     };
+
     // Report two temporary errors as retryable: "no leader", unless the client requires a leader
     // and there really is none, and a denial that is caused by the sidecar's own credentials.
     let lacks_leader = needs_leader && !*etcd.has_leader.borrow();

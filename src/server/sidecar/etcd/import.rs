@@ -120,9 +120,10 @@ impl StaleImports {
     }
 
     fn set(&mut self, stale: Stale) {
-        if std::mem::replace(&mut self.stale, stale) == self.stale {
+        if stale == self.stale {
             return;
         }
+        self.stale = stale;
         let Some(file) = &self.file else { return };
         let saved = if self.stale == Stale::NONE {
             std::fs::remove_file(file).map_err(|error| error.to_string())

@@ -35,7 +35,9 @@ fn responses(results: Vec<OpResult>, revision: &mut u64, last: u64) -> Vec<Respo
     let response = |result| {
         let mut response = ResponseOp::default();
         let mut header = |has_written: bool| {
-            *revision = if has_written { last } else { *revision };
+            if has_written {
+                *revision = last;
+            }
             Some(Header { revision: revision.cast_signed(), ..Header::default() })
         };
         match result {
@@ -124,7 +126,8 @@ impl Etcd {
             let mut results = result.results.ok_or(Status::TIMED_OUT)?;
             let bytes = bytes_of_results(&results);
             let last = result.revision;
-            let mut before = last - u64::from(wrote(&results));
+            let mut before = if wrote(&results) { last - 1 } else { last };
+
             needs_permit = bytes >= RESPONSE_BYTES_MAX;
             if !may_write && bytes > KEPT_BYTES_MAX {
                 if needs_permit && permit.is_none() && self.responses.has_capacity() {
@@ -135,6 +138,7 @@ impl Etcd {
                     continue;
                 }
             }
+
             if needs_permit {
                 let _permit = match permit {
                     Some(permit) => permit,
@@ -153,6 +157,7 @@ impl Etcd {
                     completed => completed?,
                 }
             }
+
             let header = self.header_at(last);
             let succeeded = result.succeeded;
             let responses = responses(results, &mut before, last);
@@ -227,11 +232,11 @@ impl Etcd {
         responses: &Arc<Account>,
     ) -> Result<TxnResponse, Status> {
         let consistency = consistency(is_serializable(&request));
-        let size = check_size(&request);
+        // Check the size before the request is consumed. The limit applies only to writes.
+        let size_check = check_size(&request);
         let txn = requests::txn(request)?;
-        // The size was checked before the request was consumed, but limits only writes.
         if txn.may_write() {
-            size?;
+            size_check?;
         }
         if !memory.has_capacity() {
             return Err(self.refuse(Resource::RequestMemory));

@@ -111,6 +111,7 @@ impl Etcd {
                     };
                     let in_use = InUse::of(Arc::clone(connection)).ok_or(Status::STOPPED)?;
                     let held = (in_use, input.account().charge(RENEWAL_BYTES));
+                    // The future keeps `held` alive until the renewal has finished.
                     renewing.push_back(async move { (self.renew(lease).await, held).0 });
                 }
             }

@@ -29,6 +29,7 @@ pub(in crate::sidecar) async fn open(
     let awaits_import = import.is_some();
     etcd.awaits_import = Arc::new(awaits_import.into());
     let etcd = Arc::new(etcd);
+
     let mut listeners = Vec::new();
     for listen in port.iter().flat_map(|port| &port.listens) {
         listeners.push((*listen, TcpPort::open(listen.address, awaits_import).await?));
@@ -39,43 +40,49 @@ pub(in crate::sidecar) async fn open(
         etcd.metrics.awaits_import.set(1);
         serving.spawn(Arc::clone(&etcd).await_import(import, ports, stale));
     }
-    let state = |url: String, members, guard, connections_max: usize| {
+
+    let new_state = |url: String, members, auth, connections_max: usize| {
         info!(
             url,
             connections_max,
             "etcd's API {} served",
             if awaits_import { "will be" } else { "is" }
         );
-        ListenerState::new(Arc::clone(&etcd), url, members, guard, connections_max)
+        ListenerState::new(Arc::clone(&etcd), url, members, auth, connections_max)
     };
     if let Some(path) = settings.etcd_socket.clone() {
         let socket = bind(&path, |path| Socket::bind(path, settings.access))?;
         let path = std::path::absolute(&path).unwrap_or(path);
-        let state =
-            state(format!("unix://{}", path.display()), Vec::new(), None, settings.connections_max);
+        let state = new_state(
+            format!("unix://{}", path.display()),
+            Vec::new(),
+            None,
+            settings.connections_max,
+        );
         serving.spawn(serve(socket, state));
     }
     serving.spawn(Arc::clone(&etcd).monitor_quorum());
+
+    // The TCP ports share one authenticator, and one TLS configuration (`trust`).
     let Some(port) = port else { return Ok(None) };
     let auth_method = auth_method(&port, &etcd, serving).await?;
-    // `guard` authenticates the clients of all TCP ports, and `trust` is their TLS configuration.
     let token =
         if let Some(AuthMethod::Token(token)) = &auth_method { Some(token.clone()) } else { None };
-    let guard =
+    let authenticator =
         auth_method.map(|auth_method| Arc::new(Authenticator::new(auth_method, port.trusts_names)));
     let trust =
         port.tls.clone().map(|files| super::tls_files::open(files, &etcd.metrics)).transpose()?;
-    let possible =
+    let default_max =
         super::tcp_port::connections_possible(listeners.len()).max(settings.connections_max);
-    let connections_max = settings.port_connections_max.unwrap_or(possible);
+    let connections_max = settings.port_connections_max.unwrap_or(default_max);
     for (listen, mut listener) in listeners {
         let url = format!("{}{}", listen.scheme(), listener.address);
         listener.networks = port.networks_of(listen);
         if listener.networks.is_some() {
-            let needs_password = guard.is_some();
+            let needs_password = authenticator.is_some();
             warn!(url, needs_password, "this port is unencrypted, and trusts etcd_trust_network");
         }
-        let state = state(url, port.members_at(listen), guard.clone(), connections_max);
+        let state = new_state(url, port.members_at(listen), authenticator.clone(), connections_max);
         match trust.clone() {
             Some(trust) if listen.is_tls => {
                 serving.spawn(serve(TlsListener::start(listener, trust), state))

@@ -99,6 +99,7 @@ impl Etcd {
             }
             request.finish(&cluster).await;
         });
+
         let shut_down = async {
             self.drain.begun.cancelled().await;
             tokio::time::sleep(SHUTDOWN_GRACE).await;
@@ -146,7 +147,8 @@ impl Etcd {
         let put = Op::put_with(&leader.key, value, Attach::Keep);
         let compares = vec![still_leads(&leader), differs];
         let update = Arc::new(Txn { compares, ..Txn::of(vec![put]) });
-        // The candidate's key is at the front of the queue, and stays there after an error.
+        // If the update fails, the candidate's key stays at the front of the queue, and the error
+        // must say so.
         self.run(update, Consistency::Linearizable).await.map_err(|failure| {
             let plan = LockPlan::new(leader.name.clone(), None);
             refusal_of_wait(QueueEntry::new(&plan, LeaseId(leader.lease)).left_in_queue(&failure))

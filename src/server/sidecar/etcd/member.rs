@@ -32,9 +32,10 @@ const NO_SPACE: i32 = 1;
 /// across restarts.
 pub(super) fn id_of(url: &str) -> u64 {
     let digest = Sha256::digest(url);
+    let first_bytes: u64 = digest[..8].iter().fold(0, |id, byte| (id << 8) | u64::from(*byte));
     // Clear the top bit, because some clients store the id in a signed integer. Set the lowest bit,
     // because 0 means "no member".
-    digest[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)) >> 1 | 1
+    (first_bytes >> 1) | 1
 }
 
 /// Returns the URL that the client connected to, if the listener is bound to a wildcard address
@@ -76,7 +77,7 @@ impl Etcd {
             let host = if listener.members.is_empty() {
                 None
             } else {
-                url.split_once("://").map(|it| it.1)
+                url.split_once("://").map(|(_, host)| host)
             };
             let url = reached.as_deref().unwrap_or(url);
             let name = host.unwrap_or("paxos").to_owned();
@@ -96,16 +97,16 @@ impl Etcd {
         let status = self.cluster.query(&self.tenant, Verb::Status, TIMEOUT).await?.json;
         let has_leader = !status["leader"].is_null();
         let bytes = &status["store"]["bytes"];
-        let slot = |name: &str| status[name].as_u64();
-        let revision = slot("revision").unwrap_or(0).max(self.revision());
+        let number = |name: &str| status[name].as_u64();
+        let revision = number("revision").unwrap_or(0).max(self.revision());
         Ok(StatusResponse {
             header: if revision > 0 { self.header_at(revision) } else { self.header() },
             version: VERSION.to_owned(),
             db_size: bytes.as_i64().unwrap_or(0),
             db_size_in_use: bytes.as_i64().unwrap_or(0),
             leader: if has_leader { self.members_at(listener)[0].0 } else { 0 },
-            raft_index: slot("chosen_slot").unwrap_or(0),
-            raft_applied_index: slot("applied_slot").unwrap_or(0),
+            raft_index: number("chosen_slot").unwrap_or(0),
+            raft_applied_index: number("applied_slot").unwrap_or(0),
             raft_term: RAFT_TERM,
             errors: (!has_leader).then(|| Status::NO_LEADER.message.into()).into_iter().collect(),
         })
@@ -122,8 +123,9 @@ impl Etcd {
                 self.cluster.query(&self.tenant, Verb::Probe(Probe::Ready), TIMEOUT).await?;
             let mut checks = reply.json["checks"].as_array().into_iter().flatten();
             let is_full = checks.any(|check| check["name"] == "space" && check["why"] != "");
-            alarms
-                .extend(is_full.then_some(Alarm { member_id: self.member_id(), alarm: NO_SPACE }));
+            if is_full {
+                alarms.push(Alarm { member_id: self.member_id(), alarm: NO_SPACE });
+            }
         }
         Ok(AlarmResponse { header: self.header(), alarms })
     }

@@ -187,14 +187,14 @@ impl Etcd {
 
     /// Creates the API handle for a user.
     fn for_user(&self, delegation: &Delegation, removed: CancellationToken) -> Etcd {
-        let part = |of: &Arc<Account>| of.child(usize::MAX, memory::USER_RESERVE_BYTES);
+        let child_of = |parent: &Arc<Account>| parent.child(usize::MAX, memory::USER_RESERVE_BYTES);
         Etcd {
             user: Some(Arc::new(Delegate::new(delegation))),
             tenant: Tenant::named(delegation.user.as_str()),
             revoked: CancellationToken::new(),
             removed,
-            requests: part(&self.requests),
-            responses: part(&self.responses),
+            requests: child_of(&self.requests),
+            responses: child_of(&self.responses),
             ..self.clone()
         }
     }
@@ -223,7 +223,7 @@ impl Etcd {
         // a request last reached a quorum.
         let mut logged = None;
         let mut unserved = 0;
-        let trying = async {
+        let probing = async {
             loop {
                 let before = self.served.load(Ordering::Relaxed);
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -233,14 +233,15 @@ impl Etcd {
                 if self.served.load(Ordering::Relaxed) != before {
                     continue;
                 }
-                let nothing = &mut Request::txn(Txn::default()).into();
-                let failure = keys::send(&self.cluster, nothing, LEADERLESS_MAX).await.err();
+                let empty_txn = &mut Request::txn(Txn::default()).into();
+                let failure = keys::send(&self.cluster, empty_txn, LEADERLESS_MAX).await.err();
                 let code = failure.as_ref().map(|failure| failure.code);
                 if code != Some(Code::NoQuorum) {
                     self.served.fetch_add(1, Ordering::Relaxed);
                     // Log the error and its hint for the operator. Clients do not see them, because
                     // they receive only etcd's standard error messages.
-                    if let Some(Failure { message, hint, .. }) = failure.filter(|_| logged != code)
+                    if logged != code
+                        && let Some(Failure { message, hint, .. }) = failure
                     {
                         warn!("etcd's API cannot be served: {message}; {hint}");
                     }
@@ -248,6 +249,7 @@ impl Etcd {
                 }
             }
         };
+
         // Count timer ticks instead of elapsed time, so that a pause of this process is not
         // mistaken for a loss of quorum.
         let counting = async {
@@ -261,7 +263,7 @@ impl Etcd {
             }
         };
         let series = Box::pin(self.series.follow(&self.cluster));
-        self.stop.run_until_cancelled(futures::future::join3(trying, counting, series)).await;
+        self.stop.run_until_cancelled(futures::future::join3(probing, counting, series)).await;
     }
 
     /// Waits for a concurrency permit, and then sends one request to the cluster.
@@ -280,6 +282,7 @@ impl Etcd {
         };
         let has_leader = self.has_leader.subscribe();
         let mut result = sending.await;
+
         // A request that times out fails with `NoQuorum`, whatever the cause. If the cluster had a
         // quorum the whole time, the cause was a long queue, so change the error to `Busy`.
         if let Err(Failure { code: code @ Code::NoQuorum, .. }) = &mut result
@@ -290,6 +293,7 @@ impl Etcd {
             *code = Code::Busy;
             self.refuse(Resource::Requests);
         }
+
         if let Some(write) = &mut write {
             let code = result.as_ref().err().map(|failure| failure.code);
             write.has_outcome = !matches!(code, Some(Code::NoQuorum | Code::UnknownOutcome));

@@ -122,7 +122,8 @@ impl EtcdMetrics {
         let leadership = Some(["leader", "ballot"].map(|it| status[it].clone()));
         seen.store = store;
         if status["leader"].is_string() && seen.leadership != leadership {
-            (seen.leadership, seen.leaders) = (leadership, seen.leaders + 1);
+            seen.leadership = leadership;
+            seen.leaders += 1;
         }
     }
 

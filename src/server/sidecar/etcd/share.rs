@@ -32,6 +32,7 @@ pub(super) const EVICTED: Status = Status::fixed(
     "paxos: the sidecar is at capacity, and this user has used up its share",
 );
 
+/// The memory accounts and permits of one user on one connection.
 pub(super) struct UserResources {
     pub(super) etcd: Arc<Etcd>,
     pub(super) requests: Arc<Account>,
@@ -120,7 +121,9 @@ impl UserResources {
     /// are evicted first.
     pub(super) fn protect(&self, waiting: Option<&RevocablePermit>) {
         self.protected.cancel();
-        waiting.into_iter().for_each(RevocablePermit::protect);
+        if let Some(permit) = waiting {
+            permit.protect();
+        }
     }
 }
 

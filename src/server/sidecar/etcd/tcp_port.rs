@@ -35,7 +35,8 @@ const CONNECTION_BYTES: u64 = 256 << 10;
 /// support. The available file descriptors and memory are divided evenly among `ports` ports.
 pub(super) fn connections_possible(ports: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
-    let _else_it_stays = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    // If this fails, the calculation below uses the old limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     let by_files = getrlimit(Resource::Nofile).current.map(|it| it.saturating_sub(RESERVED_FILES));
     let by_memory = crate::config::memory::of_process().map(|it| it / CONNECTION_BYTES);
     by_files

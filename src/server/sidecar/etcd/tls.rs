@@ -178,7 +178,8 @@ async fn until_refused(
 /// its renewed certificate while its calls in progress finish. Never returns.
 async fn drain_before_expiry(certificate: Option<&CertificateDer<'_>>, drain: CancellationToken) {
     let start = certificate.and_then(expiry).map(|end| end.saturating_sub(DRAIN_SECONDS));
-    // A client that connects later has no renewed certificate, and would reconnect in a loop.
+    // Do not drain a client that connects after `start`. It evidently has no renewed certificate,
+    // and would reconnect in a loop.
     if let Some(start) = start.filter(|start| *start > UnixTime::now().as_secs()) {
         sleep_until_unix_time(start).await;
         drain.cancel();
@@ -212,7 +213,8 @@ impl Handshakes {
         let is_full = self.0.values().map(VecDeque::len).sum::<usize>() >= HANDSHAKES_MAX;
         let crowded = match self.0.get_mut(&source) {
             Some(own) if own.len() >= PER_SOURCE_MAX => Some(own),
-            _ => self.0.values_mut().max_by_key(|permits| permits.len()).filter(|_| is_full),
+            _ if is_full => self.0.values_mut().max_by_key(|permits| permits.len()),
+            _ => None,
         };
         if let Some(oldest) = crowded.and_then(VecDeque::pop_front) {
             oldest.cancel();

@@ -84,18 +84,19 @@ impl Contents {
     /// revocation list.
     fn reload(&mut self) -> (Option<LoadedTls>, [Option<String>; 3]) {
         let Contents { files, authorities, revocations, .. } = self;
-        let [cas, list] = [&files.client_ca, &files.client_crl].map(|it| optional(it.as_deref()));
+        let new_cas = optional(files.client_ca.as_deref());
+        let new_crl = optional(files.client_crl.as_deref());
         let results = [
             replace(&mut self.identity, identity(files), |(old, _), (new, key)| {
                 tls::identity(new, key)?;
                 CertificateFile::Server.check_replacement(old, new)
             }),
-            replace(authorities, cas, |old, new| {
+            replace(authorities, new_cas, |old, new| {
                 let (Some(old), Some(new)) = (old, new) else { return Ok(()) };
                 new.certificates()?;
                 CertificateFile::ClientCas.check_replacement(old, new)
             }),
-            replace(revocations, list, |_, new| new.as_ref().map(Pem::revocations).transpose()),
+            replace(revocations, new_crl, |_, new| new.as_ref().map(Pem::revocations).transpose()),
         ];
         let signers = authorities.as_ref().map(Pem::signers).unwrap_or_default();
         let has_changed = signers != self.signers || results.contains(&Ok(true));
@@ -152,8 +153,8 @@ pub(super) fn open(
     tokio::spawn(async move {
         while tokio::time::timeout(RELOAD_INTERVAL, sender.closed()).await.is_err() {
             let reading = spawn_blocking(move || (contents.reload(), contents));
-            let Ok(((trust, faults), read)) = reading.await else { return };
-            contents = read;
+            let Ok(((trust, faults), reloaded)) = reading.await else { return };
+            contents = reloaded;
             reloads.iter_mut().zip(faults).for_each(|(report, fault)| report(fault));
             if let Some(trust) = trust {
                 sender.send_replace(trust);

@@ -174,7 +174,8 @@ async fn with_passwords(
                         Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)
                     );
                     if is_transient {
-                        // New permissions may be meant only for a new password.
+                        // Keep the previous password, unless the permissions have changed. The new
+                        // permissions may be meant only for a new password.
                         let same = before.get(name).filter(|(it, _)| it.delegation == *delegation);
                         listed.login = same.and_then(|(it, _)| it.login.clone());
                     }
@@ -218,12 +219,12 @@ impl Users {
         let Etcd { cluster, tenant, .. } = &*self.etcd;
         loop {
             let Ok(status) = cluster.query(tenant, Verb::Status, TIMEOUT).await else {
-                // Every sidecar accepts the old format, so it is the choice while in doubt.
+                // While the version is unknown, issue the old format, which every sidecar accepts.
                 self.issues_old_tokens.send_replace(Some(true));
                 sleep(RELOAD_INTERVAL).await;
                 continue;
             };
-            // A node without a store reports no version, which leaves the doubt.
+            // A node that stores no data reports no version, so the old format stays in use.
             let version = status.json["cluster_version"].as_u64();
             let is_old = version.is_none_or(|version| version < TOKENS_VERSION);
             self.issues_old_tokens.send_replace(Some(is_old));
@@ -236,18 +237,20 @@ impl Users {
 
     async fn keep_reloading(&self, mut entries: Entries) {
         let Etcd { metrics, stop, .. } = &*self.etcd;
-        let mut of_users = metrics.reloads("users", "keeping the previous users");
-        let mut of_passwords =
+        let mut report_users = metrics.reloads("users", "keeping the previous users");
+        let mut report_passwords =
             metrics.reloads("passwords", "that user cannot log in by password until this is fixed");
         while stop.run_until_cancelled(sleep(RELOAD_INTERVAL)).await.is_some() {
-            of_users(read(&self.file).await.map(|new| entries = new).err().map(|it| it.message));
+            report_users(
+                read(&self.file).await.map(|new| entries = new).err().map(|it| it.message),
+            );
             let (mut listed, mut fault) = with_passwords(&entries, &self.all.load_full()).await;
             if fault.is_some() {
                 sleep(REREAD_DELAY).await;
                 (listed, fault) = with_passwords(&entries, &self.all.load_full()).await;
             }
             self.install(listed);
-            of_passwords(fault.map(|why| one_line(&format!("{}, {why}", self.file.display()))));
+            report_passwords(fault.map(|why| one_line(&format!("{}, {why}", self.file.display()))));
         }
     }
 
@@ -260,7 +263,8 @@ impl Users {
         if before.keys().chain(listed.keys()).all(is_kept) {
             return;
         }
-        let ended: Vec<_> = before.iter().filter(|(name, _)| !is_kept(name)).collect();
+        let outdated: Vec<_> = before.iter().filter(|(name, _)| !is_kept(name)).collect();
+
         for (name, listed) in listed {
             let kept = before.get(&name).filter(|(known, _)| *known == listed);
             let removed = before.get(&name).map(|(_, it)| it.removed.clone()).unwrap_or_default();
@@ -271,7 +275,8 @@ impl Users {
         }
         info!(file = %self.file.display(), users = all.len(), "loaded the users");
         self.all.store(Arc::new(all));
-        for (name, (_, etcd)) in ended {
+
+        for (name, (_, etcd)) in outdated {
             etcd.revoked.cancel();
             if self.named(name).is_none() {
                 etcd.removed.cancel();

@@ -86,19 +86,17 @@ pub(super) async fn serve(
     sink: &Sink,
     lost: &CancellationToken,
 ) -> Result<(), Status> {
-    let (watchers, next_id, polls, starved, retrying, progress, is_requested_again) =
-        Default::default();
     let mut stream = Stream {
         etcd,
         sink,
         lost,
-        watchers,
-        next_id,
-        polls,
-        starved,
-        retrying,
-        progress,
-        is_requested_again,
+        watchers: BTreeMap::new(),
+        next_id: 0,
+        polls: FuturesUnordered::new(),
+        starved: VecDeque::new(),
+        retrying: BTreeSet::new(),
+        progress: Progress::Idle,
+        is_requested_again: false,
     };
     let mut is_open = true;
     let mut timer = tokio::time::interval(PROGRESS_PAUSE);
@@ -156,8 +154,8 @@ impl Stream<'_> {
                 return Ok(());
             }
             // Refresh the known revision, so that it includes writes made through other sidecars.
-            let _the_known_revision_will_do =
-                self.etcd.run(Arc::default(), Consistency::Local).await;
+            // If that fails, use the revision that is already known.
+            let _ = self.etcd.run(Arc::default(), Consistency::Local).await;
             self.pick_target();
         }
         Ok(())
@@ -200,9 +198,10 @@ impl Stream<'_> {
             }
             // Id 0 asks the server to pick an unused id.
             0 => loop {
+                let id = self.next_id;
                 self.next_id += 1;
-                if !self.watchers.contains_key(&(self.next_id - 1)) {
-                    break self.next_id - 1;
+                if !self.watchers.contains_key(&id) {
+                    break id;
                 }
             },
             id if self.watchers.contains_key(&id) => return Ok(Err(ID_IN_USE.to_owned())),
@@ -252,7 +251,7 @@ impl Stream<'_> {
     /// revision.
     fn pick_target(&mut self) {
         let revision = self.etcd.revision();
-        let (catching_up, mut again) =
+        let (catching_up, mut to_poll) =
             match std::mem::replace(&mut self.progress, Progress::Requested) {
                 Progress::At { behind, held, .. } => (behind, held),
                 Progress::Idle | Progress::Requested => Default::default(),
@@ -265,12 +264,16 @@ impl Stream<'_> {
             // poll that returns at once. The watches in `catching_up` were already restarted for an
             // earlier target. Restarting them again could discard a response that is about to
             // arrive.
-            again.extend(behind.difference(&catching_up));
+            to_poll.extend(behind.difference(&catching_up));
             self.progress = Progress::At { revision, behind, held: BTreeSet::new() };
         }
         // Watches that are waiting for memory are polled when it becomes available.
-        self.starved.iter().for_each(|id| _ = again.remove(id));
-        again.into_iter().for_each(|id| self.poll(id, Duration::ZERO));
+        for id in &self.starved {
+            to_poll.remove(id);
+        }
+        for id in to_poll {
+            self.poll(id, Duration::ZERO);
+        }
     }
 
     /// Sends the pending progress notification once all watches have reached its revision.
@@ -339,6 +342,8 @@ impl Stream<'_> {
             }
         };
         watcher.permit = watcher.permit.take().or(permit);
+
+        // While a progress notification is pending, hold back the events after its revision.
         let is_held = match &self.progress {
             Progress::At { revision, .. } => {
                 truncate_page(&mut page, watcher.position(), *revision)
@@ -352,11 +357,11 @@ impl Stream<'_> {
             self.poll(id, Duration::ZERO);
             return Ok(());
         }
+
         let mut messages = watcher.take(page).into_iter().peekable();
         let reached = watcher.reached();
-        let is_in_present = watcher.start <= self.etcd.revision() + 1;
-        let may_notify =
-            has_space && is_in_present && !matches!(self.progress, Progress::At { .. });
+        let has_started = watcher.start <= self.etcd.revision() + 1;
+        let may_notify = has_space && has_started && !matches!(self.progress, Progress::At { .. });
         if may_notify && watcher.is_due() {
             self.sink.send(&self.message(id, reached))?;
         }
@@ -364,6 +369,7 @@ impl Stream<'_> {
             let fragment = messages.peek().is_some();
             self.sink.send(&WatchResponse { events, fragment, ..self.message(id, reached) })?;
         }
+
         if let Progress::At { revision, behind, held } = &mut self.progress {
             if reached >= *revision {
                 behind.remove(&id);

@@ -116,7 +116,9 @@ impl Watcher {
     }
 
     fn stop_polling(&mut self) {
-        self.polling.take().iter().for_each(AbortHandle::abort);
+        if let Some(polling) = self.polling.take() {
+            polling.abort();
+        }
     }
 
     /// Cancels the previous poll, and returns a future that fetches the next page from any
@@ -158,8 +160,10 @@ impl Watcher {
         let rest = self.partial.split_off(whole);
         let events = std::mem::replace(&mut self.partial, rest);
         if self.partial.is_empty() {
-            (self.permit, self.needs_permit) = (None, false);
+            self.permit = None;
+            self.needs_permit = false;
         }
+
         let is_wanted = |event: &Event| {
             !self.plan.filters.contains(if event.item.is_some() { &NO_PUT } else { &NO_DELETE })
         };

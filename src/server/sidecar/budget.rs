@@ -122,17 +122,20 @@ impl Budget {
         let started = Instant::now();
         // The time left for the cluster after a wait for memory: at least a quarter of the timeout.
         let after_wait = || timeout.saturating_sub(started.elapsed()).max(timeout / 4);
-        let most = match &request.request {
+
+        // Reserve memory for the largest possible result of a write.
+        let result_bytes_max = match &request.request {
             Request::Txn { txn, .. } if txn.may_write() => results_bytes_max(txn),
             Request::Contend { contender, .. } => results_bytes_max(&contender.join()),
             _ => 0,
         };
-        let (_results, left) = if most > SMALL_BYTES {
-            (Some(self.results.reserve(most, memory_wait).await?), after_wait())
+        let (_result_memory, time_left) = if result_bytes_max > SMALL_BYTES {
+            (Some(self.results.reserve(result_bytes_max, memory_wait).await?), after_wait())
         } else {
             (None, timeout)
         };
-        let mut response = keys::send(cluster, request, left).await?;
+
+        let mut response = keys::send(cluster, request, time_left).await?;
         let bytes = response.bytes();
         if bytes <= SMALL_BYTES {
             return Ok((response, None));
@@ -140,15 +143,17 @@ impl Budget {
         if let Some(charge) = self.responses.try_reserve(bytes * growth) {
             return Ok((response, Some(charge)));
         }
+
         if request.writes() {
             let charge = self.responses.reserve(bytes * growth, LONG_WAIT_MAX).await.ok();
             if let (Response::Txn(result), None) = (&mut response, &charge) {
-                // No memory became available. An error of its own would hide that the write was
-                // applied, so omit the results, and leave it to `complete` to report that.
+                // No memory became available. Returning an error here would hide that the write
+                // was applied. Omit the results instead; `complete` reports that they are missing.
                 result.results = None;
             }
             return Ok((response, charge));
         }
+
         // The read's response does not fit. Drop it, wait for memory, and repeat the read.
         drop(response);
         let memory_wait = memory_wait.saturating_sub(started.elapsed());

@@ -58,13 +58,14 @@ impl Requests<'_> {
                 let reserved = self.memory.reserve(bytes, BODY_WAIT_MAX).await;
                 charge = Some(reserved.map_err(|busy| busy.code.exit())?);
             }
-            self.unread = match &charge {
+            let chunk = match &charge {
                 Some(held) => {
                     held.unless_stalled(self.stdin.next()).await.ok_or(Code::Busy.exit())?
                 }
                 None => self.stdin.next().await,
-            }
-            .ok_or(0)?;
+            };
+            // At the end of the input, the exit status is 0.
+            self.unread = chunk.ok_or(0)?;
         }
     }
 }
@@ -86,6 +87,7 @@ pub(super) async fn serve(
     // cluster ID that was last sent to the client, so that a new greeting can be sent when the ID
     // changes. A response that is waiting for the mutex already counts against `unread`.
     let writer = &Mutex::new(announced);
+
     let budget = &limiter.budget;
     let refusal = permit.as_ref().err();
     let respond = |(RequestFrame { id, timeout, client_request: mut call, .. }, body): (
@@ -94,7 +96,7 @@ pub(super) async fn serve(
     )| async move {
         let started = Instant::now();
         let is_poll = matches!(call.request.properties().effect, Effect::Watch(_));
-        let terms = RequestLimits::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
+        let limits = RequestLimits::of_call(timeout.min(TIMEOUT_MAX), AS_BYTES);
         let is_lease_upkeep =
             matches!(call.request, Request::RenewLease(_) | Request::RevokeLease(_));
         let entered = match refusal {
@@ -104,24 +106,27 @@ pub(super) async fn serve(
             _ => (!is_poll).then(|| limiter.enter_for(&call.request)).transpose(),
         };
         let result = match entered {
-            Ok(_permit) => budget.send(cluster, &mut call, terms).await,
+            Ok(_permit) => budget.send(cluster, &mut call, limits).await,
             Err(busy) => Err(busy),
         };
         if !is_poll {
             metrics.count_response(Interface::Socket, result.as_ref().err(), started.elapsed());
         }
-        let origin = cluster.id();
+
+        let cluster_id = cluster.id();
         let mut out = Vec::new();
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), &mut out);
         let chunks = unread.hold_in_chunks(&out.into());
         drop((result, call, body));
+
         let mut announced = writer.lock().await;
-        if std::mem::replace(&mut *announced, origin) != origin {
-            let greeting = rpc::greeting(origin, None, None);
+        if std::mem::replace(&mut *announced, cluster_id) != cluster_id {
+            let greeting = rpc::greeting(cluster_id, None, None);
             let _gone = send_all(output, unread.hold_in_chunks(&greeting)).await;
         }
         send_all(output, chunks).await.map_err(|_gone| Code::Interrupted.exit())
     };
+
     let decoder = FrameDecoder::new();
     let memory = &budget.requests;
     let requests = Requests { stdin, unread: Bytes::new(), decoder, memory };

@@ -167,7 +167,7 @@ impl Login {
         // Read the files again, now that their fingerprints are recorded. If a file was replaced
         // just after the first read, its old contents would otherwise be stored with its new
         // fingerprint, and the change would never be detected.
-        let nodes = Client::nodes_reporting(ssh_config, |_logged_above| ())?;
+        let nodes = Client::nodes_reporting(ssh_config, |_already_logged| ())?;
         let certificate = nodes.iter().find_map(|node| node.identity.certificate());
         let dates = certificate.map(|it| (it.valid_after(), it.valid_before()));
         let serial = certificate.map_or(0, Certificate::serial);
@@ -271,18 +271,17 @@ impl Cluster {
         let ssh_config = ssh_config.to_owned();
         let login = ArcSwap::from_pointee(login);
         let floor = ArcSwap::default();
-        let (id, members, reload, has_response) = Default::default();
         let queries = Pool::new(Resource::Questions, QUERIES_MAX);
         Ok(Cluster {
             ssh_config,
             login,
             floor,
-            id,
-            members,
+            id: Mutex::default(),
+            members: ArcSwap::default(),
             state,
-            has_response,
+            has_response: AtomicBool::new(false),
             metrics,
-            reload,
+            reload: Notify::new(),
             outdated: Notify::new(),
             switched: Notify::new(),
             queries,
@@ -345,6 +344,7 @@ impl Cluster {
             let had_id = call.request_id.is_some();
             let client = self.client_of(&login, user);
             let outcome = client.send_dated(call, &sent_after, left).await;
+
             // Record the ID of the cluster that responded. Only a success or a failed condition
             // proves that there was a response. Skip lease renewals, because the client does not
             // update its cluster ID for them.
@@ -353,10 +353,12 @@ impl Cluster {
             {
                 *self.id.lock().unwrap_or_else(PoisonError::into_inner) = client.cluster_id();
             }
-            let responses = [Code::Busy, Code::NotFound, Code::ConditionFailed];
-            if outcome.as_ref().err().is_none_or(|it| responses.contains(&it.code.general())) {
+            let node_codes = [Code::Busy, Code::NotFound, Code::ConditionFailed];
+            if outcome.as_ref().err().is_none_or(|it| node_codes.contains(&it.code.general())) {
                 self.has_response.store(true, Ordering::Relaxed);
             }
+
+            // Retry only after a failure, and only if the credentials have been replaced.
             let failure = match outcome {
                 Err(failure) if !matches!(failure.code, Code::ConditionFailed | Code::NotFound) => {
                     unknown.take().unwrap_or(failure)
@@ -384,12 +386,13 @@ impl Cluster {
         }
     }
 
-    /// If the files of the rejected `login` have changed, has them loaded now, and waits for that.
+    /// Called when the nodes reject `login`. If its files have changed, triggers a reload, and
+    /// waits briefly for the switch to the new credentials.
     async fn wait_for_new_credentials(&self, login: &Arc<Login>, limit: Duration) {
         let switched = self.switched.notified();
         if Arc::ptr_eq(login, &self.login.load()) && login.replaced().is_some() {
             self.outdated.notify_one();
-            let _are_unusable = tokio::time::timeout(limit.min(QUERY_TIMEOUT), switched).await;
+            let _ = tokio::time::timeout(limit.min(QUERY_TIMEOUT), switched).await;
         }
     }
 
@@ -440,22 +443,24 @@ impl Cluster {
 
     /// Keeps the connection open and reloads changed credentials. Runs until the future is dropped.
     pub async fn keep(&self) {
-        // `refused` is the retry state of new credentials. `last` is the time of the last query
-        // for the cluster's id, and `listed` is the time of the next query for the member list.
-        let mut refused = None;
-        let mut last = None::<Instant>;
-        let mut listed = Instant::now();
+        let mut reload_retry = None;
+        let mut last_id_query = None::<Instant>;
+        let mut next_members_query = Instant::now();
         let mut is_forced = false;
         loop {
-            refused = self.try_reload(refused.filter(|_| !is_forced), is_forced).await;
+            if is_forced {
+                // A forced reload skips the backoff.
+                reload_retry = None;
+            }
+            reload_retry = self.try_reload(reload_retry, is_forced).await;
             self.check_health().await;
-            self.learn_members(&mut listed).await;
-            let is_due = last.is_none_or(|last| last.elapsed() >= STATUS_INTERVAL);
+            self.learn_members(&mut next_members_query).await;
+            let is_due = last_id_query.is_none_or(|last| last.elapsed() >= STATUS_INTERVAL);
             if is_due && self.state().trouble.is_none() {
                 self.fetch_cluster_id().await;
                 // Limit the rate of queries only while they have to be repeated.
                 if !self.login.load().has_cluster_id.load(Ordering::Relaxed) {
-                    last = Some(Instant::now());
+                    last_id_query = Some(Instant::now());
                 }
             }
             self.login.load_full().learn_name(self.state().trouble.is_none()).await;

@@ -101,8 +101,8 @@ impl Revisions {
         let Some(text) = headers.if_none_match else {
             return Ok(headers.if_match.map(|_| allowed));
         };
-        let known = parse_etags(text, true).ok_or_else(|| malformed("If-None-Match", text))?;
-        Ok(Some(allowed.without(known)))
+        let excluded = parse_etags(text, true).ok_or_else(|| malformed("If-None-Match", text))?;
+        Ok(Some(allowed.without(excluded)))
     }
 
     /// Builds a put or delete that applies only if the key's revision is in this set.
@@ -123,6 +123,8 @@ impl Revisions {
             }
             _ => {}
         }
+
+        // Any other set needs a transaction.
         let keys = KeyRange::Key(key.clone());
         let write = match write(key, Condition::Always) {
             Request::Put { key, value, lease, .. } => {

@@ -80,10 +80,11 @@ impl Port {
     /// Returns the member URLs to report to clients of `listen`. The list is empty if those clients
     /// might be unable to use the URLs, for example because the scheme differs.
     pub(super) fn members_at(&self, listen: Listen) -> Vec<String> {
-        let fits = self.advertised.as_ref().is_some_and(|it| it.starts_with(listen.scheme()));
+        let has_same_scheme =
+            self.advertised.as_ref().is_some_and(|it| it.starts_with(listen.scheme()));
         let is_extra_loopback =
             !listen.is_external() && self.listens.iter().any(|it| it.is_external());
-        if fits && (listen.is_tls || !is_extra_loopback) {
+        if has_same_scheme && (listen.is_tls || !is_extra_loopback) {
             self.members.clone()
         } else {
             Vec::new()
@@ -115,6 +116,7 @@ impl Values {
                 format!("also set --{other}"),
             ));
         }
+
         let tls = self.file("etcd-cert").zip(self.file("etcd-key")).map(|(certificate, key)| {
             let client_ca = self.file("etcd-client-ca");
             let client_crl = self.file("etcd-client-crl");
@@ -131,6 +133,7 @@ impl Values {
                  loopback port",
             ));
         }
+
         let login = self.login(&listens)?;
         let names = self.given("etcd-client-cert-auth");
         let trusts_names =
@@ -143,6 +146,7 @@ impl Values {
             })
         })?;
         let members = self.members(advertised.as_ref())?;
+
         // The sidecar's Unix sockets need no login, and grant all of the sidecar's permissions. If
         // per-user permissions are configured, let only the sockets' owner connect to them.
         // Otherwise users could bypass their restrictions by connecting to a socket.

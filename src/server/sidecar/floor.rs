@@ -4,9 +4,9 @@
 //! requires at least that revision for local reads.
 //!
 //! Some responses show the state of keys without giving a revision, such as "not found" and a
-//! failed condition. The sidecar finds out a revision with a second request before it returns such
-//! a response. If that request fails, the floor is *incomplete*, and the next local read must first
-//! complete it.
+//! failed condition. Before the sidecar returns such a response, it fetches a revision with a
+//! second request. If that request fails, the response is counted as a *gap*. A floor with open
+//! gaps is *incomplete*, and the next local read must first raise it to a linearizable revision.
 
 use paxos_ssh_interface::wire::client_request::{At, Consistency, Request, Response};
 use paxos_ssh_interface::wire::error::{Code, Failure};

@@ -204,6 +204,7 @@ impl Http {
                 METHODS.into_iter().filter(|method| route_of(method).is_some()).collect();
             return Err(not_allowed(request, &methods.join(", ")));
         };
+
         let headers = request.headers();
         let [if_match, if_none_match] =
             [header::IF_MATCH, header::IF_NONE_MATCH].map(|name| list_of(headers, &name));
@@ -216,6 +217,7 @@ impl Http {
             conditions::check_untagged(conditions, route.method == "GET")
                 .map_err(ErrorResponse::of_precondition)?;
         }
+
         let body = request.body().clone();
         let query = query_of(request);
         let timeout = self.timeout;
@@ -252,10 +254,12 @@ impl Http {
             plan.progress = true;
             if let Some(id) = text_of(request.headers(), &LAST_EVENT_ID) {
                 let last = number(id, "Last-Event-ID", 0, u64::MAX >> 1)?;
-                (plan.from, plan.initial) = (Some(last + 1), false);
+                plan.from = Some(last + 1);
+                plan.initial = false;
             }
         }
         let style = if is_events { Style::Events } else { Style::Lines(Format::Json) };
+
         // A recipe that does not wait or stream needs no permit for long-lived requests.
         let is_short = match &recipe {
             Recipe::Take(plan, _) => plan.wait == Some(Duration::ZERO),
@@ -265,6 +269,7 @@ impl Http {
             Some(waits) if !is_short => Some(waits.enter(&Tenant::default()).await?),
             _ => None,
         };
+
         let cluster = Arc::clone(&self.pages.cluster);
         let limiter = Arc::clone(&self.room);
         let context =
@@ -289,16 +294,18 @@ impl Http {
         let unread = self.unread(request);
         let is_raw = matches!(call.request, data::Request::Get { .. })
             && (is_raw || !prefers(request.headers(), JSON, RAW));
-        let terms = RequestLimits::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
+        let limits = RequestLimits::of_call(timeout, if is_raw { AS_BYTES } else { AS_TEXT });
         let cluster = &*self.pages.cluster;
-        let budgeted = Budgeted::new(&self.room.budget, cluster, terms);
+        let budgeted = Budgeted::new(&self.room.budget, cluster, limits);
         // The JSON of a key includes its lease, which a plain read does not return.
         let (answer, _reserved) = if matches!(call.request, data::Request::Get { .. }) && !is_raw {
             cluster.floor().apply_to(&mut call.request);
             (Box::pin(key_leases::get(&budgeted, &call.request)).await?, None)
         } else {
-            self.execute(call, has_precondition.then_some(key), terms).await?
+            self.execute(call, has_precondition.then_some(key), limits).await?
         };
+
+        // A response about a single key carries the key's revision as its ETag.
         let json = || http::in_chunks(JSON, budget::render(&answer, Format::Json, &unread));
         let (revision, value) = match &answer {
             CommandResult::Value { record, .. } => {
@@ -310,8 +317,8 @@ impl Http {
             }
             _ => return Ok(json()),
         };
-        let is_known = conditions::is_cached(conditions, key, revision);
-        let response = match is_known.map_err(ErrorResponse::of_precondition)? {
+        let is_cached = conditions::is_cached(conditions, key, revision);
+        let response = match is_cached.map_err(ErrorResponse::of_precondition)? {
             true => not_modified(),
             false if is_raw => http::in_chunks(RAW, unread.hold_in_chunks(&value)),
             false => json(),
@@ -325,10 +332,10 @@ impl Http {
         &self,
         mut call: data::ClientRequest,
         guarded: Option<&Bytes>,
-        terms: RequestLimits,
+        limits: RequestLimits,
     ) -> Result<(CommandResult, Option<Charge>), ErrorResponse> {
         let cluster = &*self.pages.cluster;
-        let (mut response, reserved) = match self.room.budget.send(cluster, &mut call, terms).await
+        let (mut response, reserved) = match self.room.budget.send(cluster, &mut call, limits).await
         {
             // A failed `If-Match` or `If-None-Match` gets status 412. Transactions are excluded
             // here, because they report a failed precondition in their result instead of as an
@@ -341,7 +348,7 @@ impl Http {
             served => served?,
         };
         if guarded.is_none() {
-            budget::complete(cluster, &call.request, &mut response, terms.timeout).await?;
+            budget::complete(cluster, &call.request, &mut response, limits.timeout).await?;
         }
         let answer = match (call.request, response, guarded) {
             (data::Request::Txn { txn, .. }, data::Response::Txn(result), Some(key)) => {
@@ -349,7 +356,7 @@ impl Http {
                 outcome.map_err(ErrorResponse::of_precondition)?
             }
             (data::Request::List(scan), data::Response::Listed(page), _) => {
-                let cluster = Prepaid(cluster, terms.timeout);
+                let cluster = Prepaid(cluster, limits.timeout);
                 let start = (&scan.prefix, scan.after.clone());
                 let finding = key_leases::of_page(&cluster, start, page.revision, &page.items);
                 let leases = Box::pin(finding).await?;
@@ -481,7 +488,7 @@ pub fn header_refusals(lines: &[u8]) -> Vec<Failure> {
     // hyper accepts at most 100 headers.
     let headers: HeaderMap =
         lines.split(|byte| *byte == b'\n').filter_map(header).take(100).collect();
-    let _either = prefers(&headers, JSON, RAW);
+    let _ = prefers(&headers, JSON, RAW);
     let [if_match, if_none_match] =
         [header::IF_MATCH, header::IF_NONE_MATCH].map(|name| list_of(&headers, &name));
     let if_match = if_match.as_deref();

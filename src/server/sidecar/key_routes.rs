@@ -130,7 +130,8 @@ pub(crate) fn read_list(parts: Parts<'_>) -> Result<HttpCall, Failure> {
         if query.switch("count")? { Detail::Count } else { Detail::of(query.switch("keys_only")?) };
     let mut scan =
         Scan::new(bytes("prefix").unwrap_or_default(), bytes("after"), limit_of_keys, detail);
-    (scan.consistency, scan.at) = (consistency(&query)?, at(&query)?);
+    scan.consistency = consistency(&query)?;
+    scan.at = at(&query)?;
     let request = Request::List(scan).into();
     Ok(HttpCall::new(request, limit(&query, parts.timeout)?))
 }

@@ -1,5 +1,8 @@
 //! Sends data requests to the cluster on behalf of all the sidecar's interfaces. The requests are
 //! RPC calls on the sidecar's persistent connection.
+//!
+//! This module also keeps reads monotonic, using the revision [floor](super::floor): the highest
+//! revision that the sidecar has returned so far.
 
 use super::cluster::Cluster;
 use super::delegate::Delegate;
@@ -21,7 +24,7 @@ use paxos_ssh_interface::wire::rpc::{ClusterId, mismatch};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a definite response may be delayed to find out its revision.
+/// How long a response that has no revision may be delayed while the sidecar fetches a revision.
 const COVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns whether a command from the sidecar's Unix socket can run as a single RPC call. Two kinds
@@ -67,6 +70,8 @@ pub(super) async fn send_as(
     if floor.record(&request.request, &outcome) {
         return outcome;
     }
+
+    // The outcome shows the state of keys without a revision, as "not found" does.
     if let Request::Get { key, consistency, at } = &request.request {
         if let At::AtLeast(reached) = at {
             floor.raise_to(*reached);
@@ -113,8 +118,8 @@ async fn get_with_revision(
     Ok(Response::Value(KeyValue { value, create_revision, mod_revision: revision, version }))
 }
 
-/// Makes later local reads at least as new as a response that had no revision. The response stands
-/// even if the cluster does not respond now.
+/// Makes later local reads at least as new as a response that had no revision. If the cluster
+/// does not respond now, records a gap, which the next local read has to close.
 pub(super) async fn cover_response(cluster: &Cluster, floor: &Floor) {
     if complete_floor(cluster, floor, COVER_TIMEOUT).await.is_err() {
         floor.add_gap();
@@ -144,7 +149,7 @@ async fn send_above(
     request: &mut ClientRequest,
     timeout: Duration,
 ) -> Result<Response, Failure> {
-    let least = floor.revision();
+    let revision_min = floor.revision();
     let started = Instant::now();
     floor.apply_to(&mut request.request);
     let mut outcome = cluster.request(user, request, timeout).await;
@@ -152,7 +157,7 @@ async fn send_above(
     // `apply_to` has set a minimum revision that the node must reach first. A transaction has no
     // such field. So if a read-only transaction returned older data than the sidecar has already
     // served, repeat the transaction as a linearizable read.
-    if matches!(&outcome, Ok(Response::Txn(result)) if result.revision < least)
+    if matches!(&outcome, Ok(Response::Txn(result)) if result.revision < revision_min)
         && !request.writes()
         && let Request::Txn { consistency: level @ Consistency::Local, .. } = &mut request.request
     {

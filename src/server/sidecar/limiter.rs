@@ -89,11 +89,9 @@ impl RequestLimiter {
     /// Creates a limiter that allows a single user up to `count` concurrent requests. The gauge
     /// `taken` tracks the permits in use.
     pub fn new(count: usize, taken: Gauge) -> RequestLimiter {
-        let [permits, releases] =
-            [count.min(usize::MAX / 2), RELEASES_MAX].map(|it| Pool::new(Resource::Requests, it));
         RequestLimiter {
-            permits,
-            releases,
+            permits: Pool::new(Resource::Requests, count.min(usize::MAX / 2)),
+            releases: Pool::new(Resource::Requests, RELEASES_MAX),
             taken,
             in_progress: InProgress::default(),
             budget: Budget::default(),

@@ -11,8 +11,8 @@
 //!   authenticates TCP clients, and [`pages`] serves probes and metrics.
 //! * [`etcd`] serves the etcd API, configured by [`etcd_settings`]. [`delegate`] gives each etcd
 //!   user a separate connection to the cluster.
-//! * [`keys`] sends the reads and writes of all interfaces to the cluster. [`locks`] keeps the
-//!   requests that clients have given up from breaking a lock.
+//! * [`keys`] sends the reads and writes of all interfaces to the cluster. [`locks`] prevents a
+//!   request that its client has abandoned from breaking a lock.
 //! * [`limiter`] limits concurrent requests, [`budget`] limits their memory, and [`waits`] limits
 //!   long-lived connections.
 //!
@@ -112,6 +112,8 @@ pub(crate) async fn run_until(
     let stop = CancellationToken::new();
     let etcd_drain = Drain::before(&stop);
     let mut serving = JoinSet::new();
+
+    // Serve the HTTP API, and the health and metrics endpoints.
     let pages = Pages { cluster: Arc::clone(&cluster), metrics: Arc::clone(&metrics) };
     let waits = || WaitPermits::within(settings.connections_max);
     let http = |token_file| {
@@ -136,7 +138,8 @@ pub(crate) async fn run_until(
         let limits = Limits { connections_max: settings.connections_max, body_bytes_max: 0 };
         serving.spawn(serve(listen(address).await?, limits, Arc::new(pages.clone()), stop.clone()));
     }
-    // SIGHUP rereads the token file, and clears the etcd API's cached copy of the token.
+
+    // Serve the etcd API. SIGHUP rereads `token_file`, and clears this API's `token_cache`.
     let mut token_cache = None;
     let etcd_token = settings.etcd_port.as_ref().and_then(Port::token);
     let token_file = settings.api_listen.as_ref().map(|(_, file)| file.clone()).or(etcd_token);
@@ -145,15 +148,17 @@ pub(crate) async fn run_until(
         let etcd = Etcd::new(parts, etcd_drain.clone(), stop.clone());
         token_cache = Box::pin(etcd::open(etcd, &settings, &mut serving)).await?;
     }
+
+    // Serve the `paxos` command on the local socket.
     let socket = settings.socket.as_deref();
     let socket = socket.map(|path| bind(path, |path| LocalSocket::bind_at(path, settings.access)));
-    // Serve the `paxos` command on the local socket.
     let verbs = socket.transpose()?.map(|socket| {
         socket.connections().set_max(limits.connections_max);
         let verbs = Verbs::new(Arc::clone(&cluster), metrics, Arc::clone(&limiter), waits());
         let socket = socket.reading_ahead(SMALL_BYTES);
         tokio::spawn(socket.serve(Arc::new(verbs), Watchdog::default().watch(local::watched())))
     });
+
     info!(socket = ?settings.socket, http = ?settings.api_socket, "ready");
     tokio::select! {
         () = stopped => {}
@@ -182,7 +187,7 @@ async fn shut_down(
     limiter.closing.cancel();
     let drained = async {
         // A slow request on another API must leave time for the etcd API.
-        let _finished_below = tokio::time::timeout(SHUTDOWN_TIMEOUT / 2, limiter.emptied()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT / 2, limiter.emptied()).await;
         etcd_drain.run().await;
         limiter.emptied().await;
     };

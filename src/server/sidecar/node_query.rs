@@ -16,8 +16,8 @@ use std::time::Duration;
 /// thousands of nodes.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// How long a ready sidecar looks for another node that serves before it becomes unready. This is
-/// longer than an election, and a request survives it.
+/// After a failed health check, how long a ready sidecar searches for a healthy node before it
+/// becomes unready. This is longer than an election, and short enough for a request to wait.
 const CONFIRM_TIME: Duration = Duration::from_secs(3);
 
 /// The interval at which each node is queried during that time.
@@ -45,19 +45,23 @@ impl HealthResult {
         }
     }
 
-    /// Returns `Serves` if any node soon reports that it serves. `client` also knows the discovered
-    /// nodes, but tries only one node at a time.
+    /// Double-checks a bad result. Returns `Serves` if any node reports within `CONFIRM_TIME` that
+    /// it serves. The configured `nodes` are queried in parallel. `client` is queried as well,
+    /// because it also knows the discovered nodes, although it tries only one node at a time.
     pub(super) async fn confirmed(mut self, client: &Client, nodes: &[Node]) -> HealthResult {
         if matches!(self, HealthResult::Serves) {
             return self;
         }
-        let each = nodes.iter().take(CONFIRM_NODES_MAX).map(|node| Client::of(vec![node.clone()]));
+        let node_clients =
+            nodes.iter().take(CONFIRM_NODES_MAX).map(|node| Client::of(vec![node.clone()]));
         let query = |client: Client, delay| async move {
             tokio::time::sleep(delay).await;
             (HealthResult::of(&client, CONFIRM_TIME).await, client)
         };
-        let mut queries: FuturesUnordered<_> =
-            each.chain([client.clone()]).map(|client| query(client, Duration::ZERO)).collect();
+        let mut queries: FuturesUnordered<_> = node_clients
+            .chain([client.clone()])
+            .map(|client| query(client, Duration::ZERO))
+            .collect();
         let deadline = tokio::time::Instant::now() + CONFIRM_TIME;
         while let Ok(Some((health, client))) =
             tokio::time::timeout_at(deadline, queries.next()).await

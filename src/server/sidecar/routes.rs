@@ -154,6 +154,8 @@ pub(super) fn routes(path: &str) -> Result<(Vec<Route>, Bytes), Failure> {
     let mut routes = Vec::new();
     let mut key = "";
     for route in Kind::ALL.iter().flat_map(|kind| routes_of(*kind)) {
+        // `rest` is the part after the route's path and a slash. It must be non-empty exactly if
+        // the route takes a key.
         let rest = path.strip_prefix(route.path);
         let rest = rest.and_then(|rest| rest.strip_prefix('/').or(rest.is_empty().then_some(rest)));
         if let Some(rest) = rest.filter(|rest| rest.is_empty() != route.has_key) {
@@ -210,6 +212,7 @@ fn parse_as(
     let known: Vec<&str> =
         of_operands.chain(parameters.iter().copied()).chain(["timeout"]).collect();
     let query = Query::read(parts.query, &known)?;
+
     let operand = |from: &Source| match *from {
         Source::Literal(word) => Ok(word.into()),
         Source::Path => Ok(parts.key.to_vec()),
@@ -230,6 +233,7 @@ fn parse_as(
         };
         sorted.flags.extend(value.map(|value| (flag, value.to_vec())));
     }
+
     let timeout = limit(&query, parts.timeout)?;
     Ok(match (verb.parse)(&Arguments { sorted: &sorted, spelling: parameter_of })? {
         // Without a lease, the command would keep running to hold the lock. HTTP requires a lease.

@@ -256,7 +256,7 @@ async fn respond_to_lock(
     let (reply, outcome) = oneshot::channel();
     // This future is dropped if the client disconnects, but the task must then leave the queue.
     let gone = CancellationToken::new();
-    let _is_connected = gone.clone().drop_guard();
+    let _cancel_on_drop = gone.clone().drop_guard();
     tokio::spawn(async move {
         // A request that does not wait has no wait permit, and takes an ordinary one instead.
         let limiter = &context.limiter;
@@ -294,6 +294,7 @@ pub(super) async fn respond(
     let input = Mutex::new(Some(body));
     let begun = Mutex::new(Some(begun));
     let is_single_response = !recipe.is_stream() || matches!(recipe, Recipe::Import { .. });
+
     // The recipe runs in a separate task, because a stream outlasts this future.
     tokio::spawn(async move {
         let requests = &Requests { context: &context, socket: None, unprinted: Mutex::default() };
@@ -309,6 +310,7 @@ pub(super) async fn respond(
             Some(Ok(_in_progress)) => Some(running.await),
             Some(Err(refusal)) => Some(Err(refusal)),
         };
+
         // If the recipe has produced no output, its result determines the HTTP status.
         if let Some(begun) = lock(&console.begun).take() {
             return drop(begun.send(ended.unwrap_or_else(|| Err(shutting_down())).map(drop)));
@@ -318,6 +320,7 @@ pub(super) async fn respond(
         let event = || [b"event: error\ndata: ", &line[..], b"\n"].concat().into();
         console.print(if style == Style::Events { event() } else { line }).await;
     });
+
     has_begun.await.unwrap_or(Ok(()))?;
     Ok(match style {
         _ if is_single_response => {

@@ -320,7 +320,10 @@ impl Verbs {
             // The node may have received the command, so the outcome is unknown.
             Err(AskError::Broken(_)) => Err(CommandError::Disconnected),
             Err(error) => {
-                delete.into_iter().for_each(|unsent| unsent.end(true));
+                // The command was never sent, so the outcome of its delete is definite.
+                if let Some(delete) = delete {
+                    delete.end(true);
+                }
                 Err(command_failure(error).into())
             }
         }
@@ -393,7 +396,7 @@ async fn relay_command(
 ) -> Option<u8> {
     let Command { channel, connection: _open, .. } = command;
     let sender = channel.sender;
-    let mut taking = pin!(relay(channel.receiver, output, memory, batch));
+    let mut relaying = pin!(relay(channel.receiver, output, memory, batch));
     let feeding = async {
         match batch {
             Some(batch) => batch.feed(stdin, &sender).await?,
@@ -406,7 +409,8 @@ async fn relay_command(
     let interrupted = async {
         tokio::select! {
             () = output.gone() => {}
-            // The node numbers the lines and responds to each, so one line cannot fail alone.
+            // The sidecar cannot reject just one line, because the node numbers the lines and
+            // responds to each. So the whole batch fails.
             Err(failure) = feeding => {
                 warn!("closed a batch, because {}", failure.message);
                 output.cut_off();
@@ -415,8 +419,10 @@ async fn relay_command(
         let _node_is_gone = sender.interrupt().await;
     };
     tokio::select! {
-        exit = &mut taking => exit,
-        () = interrupted => tokio::time::timeout(INTERRUPT_GRACE, taking).await.unwrap_or_default(),
+        exit = &mut relaying => exit,
+        () = interrupted => {
+            tokio::time::timeout(INTERRUPT_GRACE, relaying).await.unwrap_or_default()
+        }
     }
 }
 

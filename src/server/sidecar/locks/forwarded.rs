@@ -1,7 +1,9 @@
 //! Tracks the deletes in commands that the sidecar passes to a node as text, such as a batch.
 //!
-//! The text is passed on unchanged. A line is only held back until the writes that must not
-//! overtake it are settled; see [`pending`](super::pending).
+//! A delete that is applied late could remove a lock that its client has acquired again since.
+//! The sidecar therefore delays a line until the conflicting earlier writes are *settled*, which
+//! means that they have been applied or never will be; see [`pending`](super::pending). The text
+//! itself is passed on unchanged.
 
 use super::pending::{Admission, Ticket, settle};
 use super::steps::Step;
@@ -64,6 +66,7 @@ impl<'a> Forwarded<'a> {
         Ok(ticket.map(|ticket| Forwarded { ticket: Some(ticket), request_id, timeout }))
     }
 
+    /// Ends the tracking if the delete has a definite outcome, and otherwise records it as unknown.
     pub(in crate::sidecar) fn end(mut self, is_definite: bool) {
         if is_definite {
             self.ticket = None;
@@ -83,7 +86,7 @@ impl Drop for Forwarded<'_> {
     }
 }
 
-/// Follows the lines of a batch and their responses, which come in the same order.
+/// Matches the input lines of a batch with their responses, which arrive in the same order.
 pub(in crate::sidecar) struct Batch<'a> {
     cluster: &'a Cluster,
     is_raw: bool,
@@ -167,7 +170,8 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Waits until the deletes without a response use at most `bytes`. Each has its own timeout.
+    /// Waits until the deletes without a response use at most `bytes` of memory. The wait needs no
+    /// timeout, because each delete has its own.
     async fn wait_for_responses(&self, input: &mut Input<'_>, bytes: usize) {
         while self.responses().awaited_bytes > bytes {
             input.flush().await;
@@ -182,7 +186,10 @@ impl<'a> Batch<'a> {
         };
         let position = input.requests;
         input.requests += 1;
-        let (Ok(command), false) = (command, line.is_truncated) else { return Ok(()) };
+        let Ok(command) = command else { return Ok(()) };
+        if line.is_truncated {
+            return Ok(());
+        }
         self.wait_for_responses(input, UNANSWERED_BYTES_MAX).await;
         // The line's timeout must not include the time that the lines before it take.
         let earlier_lines = async {
@@ -197,11 +204,12 @@ impl<'a> Batch<'a> {
         Ok(())
     }
 
-    /// Takes note of the responses in a chunk of the node's output.
+    /// Counts the responses in a chunk of the node's output, and records the outcomes of deletes.
     pub(in crate::sidecar) fn observe(&self, output: &[u8]) {
         let responses = &mut *self.responses();
         for piece in output.split_inclusive(|byte| *byte == b'\n') {
-            let is_awaited = responses.awaited.front().is_some_and(|it| it.0 == responses.count);
+            let is_awaited =
+                responses.awaited.front().is_some_and(|(position, _)| *position == responses.count);
             if is_awaited && responses.line.len() < EXAMINED_BYTES_MAX {
                 responses.line.extend_from_slice(piece);
             }

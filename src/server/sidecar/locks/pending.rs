@@ -43,6 +43,8 @@ const COMPARISONS_MAX: usize = 1 << 16;
 #[derive(Clone)]
 enum State {
     InProgress,
+    /// The write has an unknown outcome.
+    ///
     /// Without a request id the write cannot be settled, and counts as lost from `until` on.
     Unknown {
         request_id: Option<String>,
@@ -134,8 +136,9 @@ impl Ticket<'_> {
     /// Records that the write was sent with `timeout`, and that its outcome is unknown.
     pub(super) fn leave_unknown(mut self, request_id: Option<String>, timeout: Duration) {
         let mut table = self.pending.lock();
-        // Only a delete can give a lock a second holder, so other writes may go untracked. Deletes
-        // keep the table at its limit, which leaves as much again for the next outage.
+        // Only a delete can give a lock a second holder, so other writes may go untracked when the
+        // table is full. New deletes shrink the table only to `UNKNOWN_BYTES_MAX`, so it counts as
+        // full at twice that size, which leaves space for the next outage.
         let is_full = table.unknown_bytes > 2 * UNKNOWN_BYTES_MAX;
         let tracked = self.write.take_if(|it| !is_full || it.steps.iter().any(Step::removes));
         if let Some(write) = tracked {
@@ -157,7 +160,7 @@ impl Drop for Ticket<'_> {
     }
 }
 
-/// What a request must do about earlier writes, and its own record.
+/// The earlier writes that a request must settle, and the ticket that tracks the request itself.
 pub(super) struct Admission<'a> {
     /// The writes to settle before the request is sent.
     pub(super) earlier: Vec<Arc<Write>>,
@@ -171,7 +174,8 @@ impl PendingWrites {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Registers a request. `tracks_joins` is whether its leased puts are tracked too.
+    /// Registers a request. Deletes and revocations are always tracked. With `tracks_joins`, so are
+    /// *joins*: puts with a lease, which is how a client joins the queue of a lock.
     pub(super) fn admit(
         &self,
         steps: &[Step],
@@ -182,11 +186,13 @@ impl PendingWrites {
             |step: &&Step| step.removes() || (tracks_joins && matches!(step, Step::Attaches(..)));
         let tracked: Vec<Step> = steps.iter().filter(is_tracked).map(Step::unshared).collect();
         let removes = tracked.iter().any(Step::removes);
+
         let mut table = self.lock();
         table.remove_lost(Instant::now());
         let mut earlier = if removes { table.surplus()? } else { Vec::new() };
         let mut suspects = Vec::new();
-        // A plain delete depends only on joins, which are tracked once their outcome is unknown.
+        // A plain delete depends only on joins, which are tracked once their outcome is unknown. It
+        // can therefore skip the writes in progress, which `all` yields first.
         let only_removes = steps.iter().all(Step::removes);
         let skipped = if only_removes { table.in_progress.len() } else { 0 };
         for write in table.all().skip(skipped) {
@@ -199,6 +205,7 @@ impl PendingWrites {
         if tracked.is_empty() {
             return Ok(Admission { earlier, suspects, ticket: None });
         }
+
         table.last_number += 1;
         let write = Arc::new(Write {
             number: table.last_number,
@@ -245,6 +252,9 @@ pub(in crate::sidecar) async fn send_in_order(
     if steps.is_empty() {
         return cluster.send(user, call, timeout).await;
     }
+
+    // If the request's id was used up in order to settle an earlier attempt, send the request under
+    // the replacement id, and restore the original id afterwards.
     let id = call.request_id.as_deref();
     let replacement = id.and_then(|id| cluster.pending.lock().replaced.replacement(user, id));
     let original = replacement.and_then(|id| call.request_id.replace(id));
@@ -264,17 +274,21 @@ async fn send_tracked(
 ) -> Result<Response, Failure> {
     let deadline = Instant::now() + timeout;
     let left = || deadline.saturating_duration_since(Instant::now());
-    // A client may retry a write under its own request id, so a join with one is left alone.
+    // Do not track a join that has the client's own request id, because the client may retry it.
     let tracks_joins = call.request_id.is_none() && matches!(call.request, Request::Txn { .. });
     let Admission { earlier, mut suspects, ticket } =
         cluster.pending.admit(steps, user, tracks_joins)?;
     settle(cluster, earlier, call.request_id.as_deref(), deadline).await?;
+
     let mut sending = Sending { call, timeout, ticket };
     let outcome = cluster.send(user, sending.call, left()).await;
     if !matches!(&outcome, Err(failure) if failure.code == Code::UnknownOutcome) {
         sending.ticket = None;
     }
     let response = outcome?;
+
+    // If a read shows a leased key that an unsettled write would remove, settle that write, and
+    // repeat the read.
     suspects.retain(|write| write.steps.iter().any(|step| step.removes_shown(&response)));
     if suspects.is_empty() || sending.call.writes() {
         return Ok(response);
@@ -306,7 +320,8 @@ async fn settle_one(
 ) -> Result<(), Failure> {
     let mut states = write.state.subscribe();
     let ending = async { states.wait_for(|it| !matches!(it, State::InProgress)).await.is_ok() };
-    let _has_ended = tokio::time::timeout_at(deadline.into(), ending).await;
+    // After a timeout, the state is still `InProgress`.
+    let _ = tokio::time::timeout_at(deadline.into(), ending).await;
     let state = write.state.borrow().clone();
     match state {
         State::Settled => Ok(()),
@@ -329,7 +344,8 @@ async fn settle_one(
     }
 }
 
-/// Makes sure that no further write with the request id `id` is applied.
+/// Makes sure that no further write with the request id `id` is applied, by sending a write that
+/// changes no key with the same id.
 async fn use_up(
     cluster: &Cluster,
     user: Option<&Delegate>,

@@ -174,11 +174,16 @@ impl Records {
         {
             return self.of(&Tenant { user: None, ..tenant.clone() });
         }
-        let (current, previous, refusals, last_refused_by, unlogged) = Default::default();
-        let began = Instant::now();
-        let recent = Recent { began, current, previous, refusals, last_refused_by, unlogged };
+
+        let recent = Mutex::new(Recent {
+            began: Instant::now(),
+            current: Counts::default(),
+            previous: None,
+            refusals: BTreeMap::new(),
+            last_refused_by: None,
+            unlogged: BTreeMap::new(),
+        });
         let held = Default::default();
-        let recent = Mutex::new(recent);
         let activity = Arc::new(Activity { tenant: tenant.clone(), held, recent });
         if has_capacity {
             self.counts.add(tenant, 1);
@@ -199,6 +204,7 @@ impl Recent {
         }
     }
 
+    /// Advances to the period that contains `now`, and returns that period's counts.
     fn at(&mut self, now: Instant) -> &mut Counts {
         (self.began, self.current, self.previous) = self.seen_at(now);
         &mut self.current
@@ -282,9 +288,10 @@ impl Activity {
     fn stats(&self, now: Instant) -> TenantStats {
         let recent = lock(&self.recent);
         let (began, current, previous) = recent.seen_at(now);
-        let time = now.saturating_duration_since(began) + PERIOD * u32::from(previous.is_some());
-        let rate = |of: fn(Counts) -> u64| {
-            (of(current) + previous.map_or(0, of)) as f64 / time.as_secs_f64().max(1.0)
+        let previous_time = if previous.is_some() { PERIOD } else { Duration::ZERO };
+        let time = now.saturating_duration_since(began) + previous_time;
+        let rate = |count: fn(Counts) -> u64| {
+            (count(current) + previous.map_or(0, count)) as f64 / time.as_secs_f64().max(1.0)
         };
         let [connections, watches] = self.held.each_ref().map(|count| count.load(Relaxed));
         TenantStats {

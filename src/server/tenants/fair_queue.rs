@@ -84,7 +84,9 @@ impl<T> FairQueue<T> {
     /// Queues a request. `number` must increase with each request on a connection.
     pub fn push(&mut self, (tenant, connection): ConnectionKey<'_>, number: u64, request: T) {
         let user = self.certificates.member(&tenant.certificate).member(&tenant.user);
-        self.length += usize::from(user.member(&connection).insert(number, request).is_none());
+        if user.member(&connection).insert(number, request).is_none() {
+            self.length += 1;
+        }
     }
 
     /// Returns the connection's oldest queued request.

@@ -58,13 +58,22 @@ pub struct Permit {
 }
 
 /// A guard that removes a waiter from the queue when it is dropped.
-struct Waiter<'a>(&'a Pool, &'a Tenant, u64);
+struct Waiter<'a> {
+    pool: &'a Pool,
+    tenant: &'a Tenant,
+    number: u64,
+}
 
 impl Pool {
     /// Creates a pool from which a single tenant can take up to `limit` permits.
     pub fn new(resource: Resource, limit: usize) -> Arc<Pool> {
-        let (common, has_waiters, state) = Default::default();
-        Arc::new(Pool { resource, limit, common, has_waiters, state })
+        Arc::new(Pool {
+            resource,
+            limit,
+            common: AtomicUsize::new(0),
+            has_waiters: AtomicBool::new(false),
+            state: Mutex::default(),
+        })
     }
 
     pub fn limit(&self) -> usize {
@@ -73,8 +82,8 @@ impl Pool {
 
     fn take_common(self: &Arc<Pool>, amount: usize) -> Option<Permit> {
         // The common part is three quarters of the limit.
-        let open = self.limit - self.limit.div_ceil(4);
-        let add = |used: usize| Some(used + amount).filter(|sum| *sum <= open);
+        let common_size = self.limit - self.limit.div_ceil(4);
+        let add = |used: usize| Some(used + amount).filter(|sum| *sum <= common_size);
         self.common.try_update(SeqCst, SeqCst, add).ok()?;
         Some(Permit { pool: Arc::clone(self), amount, tenant: None })
     }
@@ -85,7 +94,9 @@ impl Pool {
         tenant: &Tenant,
         amount: usize,
     ) -> Option<Permit> {
-        reserve.may_take(tenant, amount, 2 * self.limit.div_ceil(4)).then(|| {
+        // The reserve is the last quarter of the limit, plus the 25% beyond the limit.
+        let reserve_size = 2 * self.limit.div_ceil(4);
+        reserve.may_take(tenant, amount, reserve_size).then(|| {
             reserve.add(tenant, amount);
             Permit { pool: Arc::clone(self), amount, tenant: Some(Box::new(tenant.clone())) }
         })
@@ -129,7 +140,7 @@ impl Pool {
             // The pool does not tell connections apart, so all waiters use connection 0.
             state.waiters.push((tenant, 0), state.last_waiter, (tenant.clone(), sender));
             self.has_waiters.store(true, SeqCst);
-            Waiter(self, tenant, state.last_waiter)
+            Waiter { pool: self, tenant, number: state.last_waiter }
         };
         self.serve_waiters();
         permit.await.expect("a waiter stays queued until it gets a permit or is cancelled")
@@ -175,7 +186,7 @@ impl Permit {
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        lock(&self.0.state).waiters.remove((self.1, 0), self.2);
+        lock(&self.pool.state).waiters.remove((self.tenant, 0), self.number);
     }
 }
 

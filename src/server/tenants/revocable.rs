@@ -79,8 +79,9 @@ impl RevocablePool {
         let last = (state.shares.victim_for(wanting)?, Rank::Ordinary, u64::MAX);
         let newest = state.permits.range(..=last).next_back()?.0.clone();
         state.permits.remove(&newest)?.cancel();
-        state.shares.remove(&newest.0, 1);
-        Activity::of(&newest.0).evicted(self.resource);
+        let (victim, ..) = &newest;
+        state.shares.remove(victim, 1);
+        Activity::of(victim).evicted(self.resource);
         Some(())
     }
 

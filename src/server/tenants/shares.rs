@@ -109,16 +109,22 @@ impl Shares {
     /// As an exception, a tenant that holds nothing yet is not limited to half. Its first request
     /// may take all 200 units in the first case, or the remaining 50 in the second.
     pub(crate) fn may_take(&self, tenant: &Tenant, amount: usize, size: usize) -> bool {
-        let Some(left) = size.checked_sub(self.total + amount) else { return false };
-        // All values are as they would be afterwards. `own` is the tenant's usage, `all` is that of
-        // its certificate, and `part` is the three quarters that the certificate's users may hold.
-        let [own, all] = [self.of(tenant), self.of_certificate(tenant)].map(|held| held + amount);
-        let part = all + left - (all + left) / 4;
-        // Is the tenant its certificate's only active user, and is this its first request?
-        match (own == all, own == amount) {
-            (true, is_first) => is_first || own <= left,
-            (false, true) => all <= part,
-            (false, false) => all + own <= part,
+        // These three values are as they would be after the request.
+        let Some(free) = size.checked_sub(self.total + amount) else { return false };
+        let by_tenant = self.of(tenant) + amount;
+        let by_certificate = self.of_certificate(tenant) + amount;
+
+        let available = by_certificate + free;
+        let certificate_max = available - available / 4;
+        let is_only_user = by_tenant == by_certificate;
+        let is_first_request = by_tenant == amount;
+        if is_only_user {
+            is_first_request || by_tenant <= free
+        } else if is_first_request {
+            by_certificate <= certificate_max
+        } else {
+            // The tenant may hold at most as much as the certificate could still take.
+            by_certificate + by_tenant <= certificate_max
         }
     }
 }

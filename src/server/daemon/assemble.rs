@@ -151,6 +151,7 @@ pub(super) async fn assemble(
 ) -> Result<Assembled, Failure> {
     let StartupState { keyring, log, recovered, snapshots, loaded, inbox, watchdog, .. } = startup;
     let Instruments { metrics, counters, http, .. } = instruments;
+
     let gossip = GossipTask::new(metrics.gossip.clone());
     let arrivals = Arc::new(Arrivals::new(inbox.clone(), gossip.inbox(), metrics.clone()));
     let cluster_id = recovered.genesis.as_ref().map(|genesis| genesis.cluster);
@@ -163,6 +164,7 @@ pub(super) async fn assemble(
         watchdog: watchdog.clone(),
     };
     let links = start_links(settings, options, &arrivals);
+
     let world = SystemWorld::start();
     let parts = Parts {
         id: settings.node_id(),
@@ -181,6 +183,7 @@ pub(super) async fn assemble(
     let mut driver = rebuild(parts, &startup.progress)?;
     log_identity::check_and_record(&mut driver, startup.doubts, settings.data_dir.join("log"));
     follow_published(driver.bundles(), &keyring);
+
     let identity = identity(settings, cluster_id);
     let status = Arc::new(ArcSwap::from_pointee(driver.node_status(&identity)));
     let handle = NodeHandle::for_node(
@@ -198,6 +201,7 @@ pub(super) async fn assemble(
     let log_path = settings.data_dir.join("paxos.log");
     let samples = Some(links.sample_links());
     let api = Arc::new(Api::with_peers(handle.clone(), Arc::clone(&metrics), log_path, samples));
+
     let options = ServerOptions {
         local: local_node(settings, cluster_id),
         settings: transport(settings),

@@ -1,4 +1,5 @@
-//! Keeps the record of the log's identity up to date while the node runs. See
+//! Keeps the file `log/identity` up to date while the node runs. At the next start, that file lets
+//! the node detect that its log may have been replaced by an older copy. See
 //! [`crate::node::rollback::identity`].
 
 use crate::disk::Log;
@@ -17,7 +18,8 @@ use tokio::sync::watch;
 /// write is repeated at the same interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Makes the driver act on the doubts about its log, and starts the task that records the identity.
+/// Tells the driver of any signs found at startup that its log cannot be trusted (`doubts`), and
+/// starts the task that records the log's identity.
 pub(super) fn check_and_record(
     driver: &mut Driver<impl Log, impl Peers, impl World>,
     doubts: LogDoubts,
@@ -27,8 +29,8 @@ pub(super) fn check_and_record(
     tokio::spawn(keep_recorded(directory, driver.log_doubts()));
 }
 
-/// Records the identity of the log in `directory`, except while its acceptor has to check it.
-/// Returns when the node's thread exits.
+/// Records the identity of the log in `directory`, except while the log is suspected of being an
+/// old copy. Returns when the node's thread exits.
 async fn keep_recorded(directory: PathBuf, mut doubts: watch::Receiver<LogDoubts>) {
     let mut recorder = Recorder::new(directory);
     let mut has_failed = false;

@@ -121,7 +121,7 @@ fn run_node(config: &Path, waits_for_keys: bool, disk: Arc<dyn Storage>) -> Resu
 /// inherit the setting.
 fn disable_huge_pages() {
     #[cfg(target_os = "linux")]
-    let _costs_only_memory = nix::sys::prctl::set_thp_disable(true);
+    let _ = nix::sys::prctl::set_thp_disable(true);
 }
 
 /// Converts a settings error into a failure. The failure's exit code tells the supervisor whether
@@ -191,6 +191,7 @@ async fn serve(
     let progress = LogProgress::new(Arc::clone(&notifier), REPORT_INTERVAL);
     let instruments = begin(&settings, waits_for_keys, &notifier, &progress).await;
     let health = Arc::clone(&instruments.health);
+
     let begun = Instant::now();
     notifier.status("reading its log");
     wait_for_log(&settings.data_dir.join("log")).await;
@@ -198,6 +199,7 @@ async fn serve(
     let startup = prepare(&settings, &instruments, progress, disk)?;
     let read = begun.elapsed() - waited;
     info!(waited = ?waited, took = ?read, "the log was read");
+
     let inbox = Arc::clone(&startup.inbox);
     let watchdog = startup.watchdog.clone();
     let keyring = Arc::clone(&startup.keyring);
@@ -206,6 +208,7 @@ async fn serve(
     let socket = sockets::bind_own(&settings, threads)?;
     let accounts = sockets::bind_for_accounts(&settings, &keyring, &server, threads);
     live.connect(&handle, &runner, &server, &links, socket.connections());
+
     let stop = CancellationToken::new();
     let watcher =
         watchdog.start().map_err(|error| internal("cannot start the watchdog", &error))?;
@@ -221,6 +224,7 @@ async fn serve(
     let server = threads.server().spawn(server.run(stop.clone()));
     let beat = watchdog.watch(local::watched());
     let socket = threads.workers().spawn(sockets::serve(socket, accounts, Api::clone(&api), beat));
+
     let version = &Build::own().version;
     // Enable graceful shutdown before reporting that the node is ready, because a stop signal may
     // arrive immediately after that report.
@@ -229,7 +233,7 @@ async fn serve(
     info!(node = %settings.node, addresses = ?listening, version, "{READY}");
     notifier.ready(&format!("{} {version} listens on {listening:?}", settings.node));
 
-    let _cannot_panic = stop_signal.await;
+    let _ = stop_signal.await;
     handle.begin_stopping();
     notifier.stopping();
     api.close_views().await;

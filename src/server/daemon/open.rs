@@ -161,10 +161,12 @@ pub(crate) fn prepare(
     let watchdog = Watchdog::new(metrics.loops.clone());
     let beat = watchdog.watch(disk::watched());
     let disk: Arc<dyn Storage> = Arc::new(ObservedDisk { disk, progress: Arc::clone(&progress) });
-    let how = LogSettings { segment_bytes: settings.log_segment as u64 };
+    let log_settings = LogSettings { segment_bytes: settings.log_segment as u64 };
     let counts = metrics.log.clone();
-    let opened = log::open_with(&directory, owner, how, Arc::clone(&disk), counts, beat, on_event);
+    let opened =
+        log::open_with(&directory, owner, log_settings, Arc::clone(&disk), counts, beat, on_event);
     let (mut log, mut recovered) = opened.map_err(|error| log_failure(&error))?;
+
     let me = settings.node_id();
     let here = (settings.data_dir.as_path(), me);
     let identity_failure = |action| {
@@ -177,6 +179,7 @@ pub(crate) fn prepare(
     // On the first start, copy the genesis file into the log.
     genesis::found(here, &mut log, &mut recovered, &startup_events, &disk)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
+
     progress.begin_loading();
     // Open the snapshots before applying any unsafe recovery (a forced recovery from quorum loss).
     // The recovery may choose new values for the slots after the log's last chosen slot. A snapshot
@@ -185,6 +188,7 @@ pub(crate) fn prepare(
     unsafe_recovery::take_up(&settings.data_dir, me, &mut log, &mut recovered, &startup_events)
         .map_err(|error| Failure::of(error.failure_code(), &error))?;
     drop(startup_events);
+
     let doubts = identity::doubts(&directory).map_err(identity_failure("read the identity of"))?;
     keyring.set_members(member_names(&recovered));
     let keyring = Arc::new(keyring);

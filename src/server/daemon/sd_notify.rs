@@ -241,7 +241,8 @@ impl Storage for ObservedDisk {
             // Segment names sort in numeric order.
             segments.sort_unstable();
             let mut pass = self.progress.pass();
-            (pass.begins, pass.bytes) = (BTreeMap::new(), 0);
+            pass.begins = BTreeMap::new();
+            pass.bytes = 0;
             for name in segments {
                 let begins = pass.bytes;
                 pass.begins.insert(name.clone(), begins);
@@ -258,14 +259,14 @@ impl Storage for ObservedDisk {
         if self.progress.has_ended() {
             return Ok(file);
         }
-        let (begins, all) = {
+        let (begins, log_bytes) = {
             let pass = self.progress.pass();
             let begins = path.file_name().and_then(|name| pass.begins.get(name).copied());
             begins.map_or((0, None), |begins| (begins, Some(pass.bytes)))
         };
         // Progress in a log segment is relative to the total size of all segments. Progress in any
         // other file, such as a snapshot, is relative to the size of that file.
-        let bytes = all.map_or_else(|| file.length(), Ok)?;
+        let bytes = log_bytes.map_or_else(|| file.length(), Ok)?;
         Ok(Box::new(ObservedFile { file, begins, bytes, progress: Arc::clone(&self.progress) }))
     }
 

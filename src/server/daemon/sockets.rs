@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// Binds the private socket. Entering the workers' runtime registers the socket with that runtime,
 /// so that it keeps working while the node's thread is blocked.
 pub(super) fn bind_own(settings: &Settings, threads: &Threads) -> Result<LocalSocket, Failure> {
-    let _polled_there = threads.workers().enter();
+    let _runtime_guard = threads.workers().enter();
     LocalSocket::bind(&settings.data_dir).map_err(|error| Failure::of(Code::Busy, &error))
 }
 
@@ -32,7 +32,7 @@ pub(super) fn bind_for_accounts(
     server: &Server,
     threads: &Threads,
 ) -> Option<AccountSocket> {
-    let _polled_there = threads.workers().enter();
+    let _runtime_guard = threads.workers().enter();
     let node = settings.node.clone();
     let trust = Arc::clone(keyring.trust());
     let bound =

@@ -151,14 +151,16 @@ impl CredentialsFolder {
         if files.key == files.known_hosts || files.key == files.config {
             return Err(refusal(&files.key, "would also be the private key"));
         }
-        let ours = format!(" *.{cluster}.paxos ");
-        if installed.known_hosts.lines().any(|line| !line.is_empty() && !line.contains(&ours)) {
+        let our_hosts = format!(" *.{cluster}.paxos ");
+        let is_foreign = |line: &str| !line.is_empty() && !line.contains(&our_hosts);
+        if installed.known_hosts.lines().any(is_foreign) {
             return Err(refusal(&files.known_hosts, "lists other hosts"));
         }
         let config = &installed.config;
         if !config.is_empty() && !config.contains(&format!("/{name}-cert.pub")) {
             return Err(refusal(&files.config, &format!("is not the ssh_config of {name}")));
         }
+
         let has_private_key = subject.is_none_or(|key| keys.has_private_key(name, key));
         let text = &installed.key;
         // Accept the key file if it holds the certified key. If `write` can supply that key, also
@@ -222,6 +224,7 @@ impl CredentialsFolder {
         let folder = self.open(keys)?.ok_or_else(|| refusal(&self.path, "was removed"))?;
         let installed = self.installed(Some(&folder))?;
         self.check_installed(keys, Some(&subject), &installed)?;
+
         let files = self.files();
         let mut wanted = vec![(files.known_hosts, keys.known_hosts()?, PUBLIC)];
         let generated = self.ssh_config_after(&installed.config, cluster, keys, files_in)?;
@@ -235,6 +238,7 @@ impl CredentialsFolder {
             wanted.push((copy.into(), before, PUBLIC));
         }
         wanted.push((files.config, config, PUBLIC));
+
         // Leave a matching key as it is, because its owner may have added a passphrase.
         let key = PrivateKey::from_openssh(installed.key.trim());
         if key.is_ok_and(|key| key.public_key().key_data() == subject.key_data()) {
@@ -294,6 +298,6 @@ impl<'a> Staged<'a> {
 
 impl Drop for Staged<'_> {
     fn drop(&mut self) {
-        let _left_behind = self.folder.remove(&self.name);
+        let _ = self.folder.remove(&self.name);
     }
 }

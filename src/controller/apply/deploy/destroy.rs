@@ -66,6 +66,7 @@ pub fn destroy_and_report(
     must_be_here(cluster, &nodes)?;
     must_own_keys(cluster)?;
     let strays = check_destroy_target(cluster, mark)?;
+
     let _lock = match cluster.open_keys() {
         Ok(Some(_)) => Some(cluster.open_or_make_keys()?),
         // Opening the keys also locks their directory. If they cannot be opened, delete them
@@ -74,6 +75,7 @@ pub fn destroy_and_report(
     };
     let _exclusive = ClusterLock::of_all(cluster, "destroy")?;
     let may_have_revoked = may_have_revoked(cluster, &nodes);
+
     on_step("stop the nodes")?;
     if halt(cluster, &nodes, Halt::Gently).is_err() {
         // The graceful stop failed, so kill the nodes. If a host is unreachable, killing fails too,
@@ -81,15 +83,17 @@ pub fn destroy_and_report(
         // That is harmless, because `host.remove` below stops the node permanently.
         halt(cluster, &nodes, Halt::AtOnce)?;
     }
+
     // Remove the sidecars only after all nodes have stopped. If a node is unreachable, the command
     // then fails before it has changed any sidecar.
-    let mut left = Vec::new();
-    let sidecars = remove_sidecars(cluster, &mut left, on_step)?;
+    let mut kept_files = Vec::new();
+    let sidecar_failures = remove_sidecars(cluster, &mut kept_files, on_step)?;
     for node in &nodes {
         on_step(&format!("{}: remove {}", node.name, node.data_dir.display()))?;
-        left.extend(cluster.host.remove(&NodePaths::of(node))?);
+        kept_files.extend(cluster.host.remove(&NodePaths::of(node))?);
         if let Some(folder) = default_folder(node, name) {
-            let _holds_other_nodes = fs::remove_dir(folder);
+            // This fails while the folder still holds other nodes.
+            let _ = fs::remove_dir(folder);
         }
     }
     on_step(&format!("remove {}", cluster.keys_dir.display()))?;
@@ -102,13 +106,13 @@ pub fn destroy_and_report(
     if may_have_revoked {
         supplied::retire_cas(&cluster.keys_dir, name).map_err(remove_error)?;
     }
-    left.extend(remove_keys(&cluster.keys_dir, name).map_err(remove_error)?);
+    kept_files.extend(remove_keys(&cluster.keys_dir, name).map_err(remove_error)?);
     // The keys directory has a folder with one record per installed sidecar. If a sidecar could not
     // be removed, its record is kept so that the next `destroy` can retry. Do not report the folder
     // as an unknown file in that case.
-    left.retain(|path| sidecars.is_empty() || *path != folder(cluster));
+    kept_files.retain(|path| sidecar_failures.is_empty() || *path != folder(cluster));
     let nodes = strays.iter().map(ToString::to_string).collect();
-    Ok(NotRemoved { files: left, nodes, sidecars })
+    Ok(NotRemoved { files: kept_files, nodes, sidecars: sidecar_failures })
 }
 
 /// Returns whether the cluster has revoked anything, or whether that is unknown. The hosts are
@@ -159,8 +163,8 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
     // Ignore the keys that the operator supplied, because an earlier `destroy` leaves them behind.
     let kept = supplied::files(&cluster.keys_dir, name);
     let is_ours = |path: &Path| path.exists() && !kept.iter().any(|file| file.starts_with(path));
-    let ours = key_names().iter().any(|name| is_ours(&cluster.keys_dir.join(name)));
-    let by_bundle = match keys::owner(&cluster.keys_dir) {
+    let has_our_files = key_names().iter().any(|name| is_ours(&cluster.keys_dir.join(name)));
+    let is_owned_by_bundle = match keys::owner(&cluster.keys_dir) {
         Ok(Some(found)) if found != *name => {
             let directory = cluster.keys_dir.clone();
             let wanted = name.clone();
@@ -168,8 +172,8 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
         }
         owner => matches!(owner, Ok(Some(_))),
     };
-    let by_state = || matches!(cluster.state(), Ok(Some(_)));
-    if !ours || by_bundle || by_state() {
+    let is_owned_by_state = || matches!(cluster.state(), Ok(Some(_)));
+    if !has_our_files || is_owned_by_bundle || is_owned_by_state() {
         return Ok(());
     }
     let message = format!(
@@ -189,7 +193,7 @@ fn must_own_keys(cluster: &Cluster) -> Result<(), Failure> {
 /// `Ok`. Returns `Err` only if the command is interrupted.
 fn remove_sidecars(
     cluster: &Cluster,
-    left: &mut Vec<PathBuf>,
+    kept_files: &mut Vec<PathBuf>,
     on_step: StepCallback<'_>,
 ) -> Result<Vec<Failure>, Failure> {
     // Continue even if the cluster's keys cannot be opened. They serve only to check that a sidecar
@@ -199,7 +203,7 @@ fn remove_sidecars(
     for sidecar in Sidecar::all(cluster).map_err(|why| failures.push(why)).unwrap_or_default() {
         on_step(&format!("sidecar {}: stop it and delete its files", sidecar.name()))?;
         let removed = remove_from_host(cluster, &sidecar, keys.as_ref());
-        left.extend(removed.iter().flatten().map(PathBuf::from));
+        kept_files.extend(removed.iter().flatten().map(PathBuf::from));
         failures.extend(removed.and_then(|_| sidecar.forget(cluster)).err());
     }
     Ok(failures)

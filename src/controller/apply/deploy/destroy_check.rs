@@ -36,17 +36,21 @@ const MARK_BYTES: usize = 4;
 pub(crate) fn check_destroy_target(cluster: &Cluster, mark: &str) -> Result<Vec<Stray>, Failure> {
     let remembered = recorded_members(cluster);
     let members = reported_members(cluster).unwrap_or_else(|| remembered.clone());
-    let strays = in_parallel(&members, |one| stray(cluster, &one.name, Some(&one.address)));
+    let strays =
+        in_parallel(&members, |member| stray(cluster, &member.name, Some(&member.address)));
     let mut strays: Vec<Stray> = strays.into_iter().flatten().collect();
     // Nodes that have a record in the keys directory but are not members are former members.
-    let mut others = recorded_nodes(cluster);
-    others.retain(|name| members.iter().all(|member| member.name != *name));
-    let mut former: Vec<Stray> =
-        in_parallel(&others, |name| stray(cluster, name, None)).into_iter().flatten().collect();
+    let mut former_names = recorded_nodes(cluster);
+    former_names.retain(|name| members.iter().all(|member| member.name != *name));
+    let mut former: Vec<Stray> = in_parallel(&former_names, |name| stray(cluster, name, None))
+        .into_iter()
+        .flatten()
+        .collect();
     if members.is_empty() {
         // The membership is unknown, so treat every node in the keys directory as a current member.
         strays.append(&mut former);
     }
+
     if strays.iter().any(Stray::is_certain) {
         return Err(inventory_mismatch(cluster, &listed(&strays)));
     }
@@ -143,9 +147,9 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
     let mut foreign = Vec::new();
     let mut roots = BTreeSet::new();
     let mut runs = false;
-    // Hosts that cannot be inspected can be skipped here, because a later step of `destroy` will
-    // fail on them.
-    for (node, (found, owner)) in nodes.iter().zip(owners).filter_map(|(n, o)| Some((n, o.ok()?))) {
+    for (node, inspected) in nodes.iter().zip(owners) {
+        // Skip a host that cannot be inspected, because a later step of `destroy` will fail on it.
+        let Ok((found, owner)) = inspected else { continue };
         match owner {
             Owner::OtherCluster(other) => {
                 let (node, directory) = (&node.name, node.data_dir.display());
@@ -169,6 +173,7 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
             Owner::ThisNode | Owner::OtherNode(_) => {}
         }
     }
+
     let mut doubts = Vec::new();
     if !foreign.is_empty() {
         let state = if runs { "runs" } else { "has data" };
@@ -182,6 +187,7 @@ fn must_be_confirmed(cluster: &Cluster, mark: &str, unseen: &[Stray]) -> Result<
         doubts.push(format!("cannot locate all members with this inventory: {}", listed(unseen)));
         roots.insert(own_root());
     }
+
     let wanted = mark_of(&roots);
     if doubts.is_empty() || mark == wanted {
         return Ok(());

@@ -208,7 +208,7 @@ impl NodeManager<'_> {
     /// caller stops the node either way.
     pub(super) fn transfer_leadership(&self, node: &NodeSpec) {
         if leader(&self.query_all()).as_ref() == Some(&node.name) {
-            let _best_effort = self.send(node, "paxos leader resign");
+            let _ = self.send(node, "paxos leader resign");
         }
     }
 
@@ -267,9 +267,9 @@ impl NodeManager<'_> {
             self.change(MemberChange::Demote { name: name(), to: wanted })
         };
         // `has.with(wanted)` is the union of the two sets of roles.
-        if self.roles_of(&node.name).is_ok_and(|has| has != wanted && has.with(wanted) == has) {
-            // This change only removes roles, so there is no need to wait for the node. It may even
-            // be down.
+        let only_loses_roles = |has: RoleSet| has != wanted && has.with(wanted) == has;
+        if self.roles_of(&node.name).is_ok_and(only_loses_roles) {
+            // There is no need to wait for the node. It may even be down.
             return demote().map(|_restart| ());
         }
         self.wait_responsive(&[node])?;
@@ -373,7 +373,7 @@ impl NodeManager<'_> {
     fn let_stores_catch_up(&self, leaving: &str) -> Result<(), Failure> {
         if self.roles_of(leaving).is_ok_and(|roles| roles.learner) {
             let shortage = || self.learner_shortage(leaving).map(|shortage| shortage.progress);
-            let _may_stall = poll_while_advancing(REFUSAL_TIMEOUT, POLL_INTERVAL, shortage)?;
+            let _ = poll_while_advancing(REFUSAL_TIMEOUT, POLL_INTERVAL, shortage)?;
         }
         Ok(())
     }

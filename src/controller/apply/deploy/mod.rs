@@ -103,9 +103,11 @@ pub fn apply(
     if let Some(blocker) = plan.fatal_blocker() {
         return Err(blocker.to_failure());
     }
-    let first = plan.steps.first();
+
     let mut steps = plan.steps.as_slice();
-    if let Some(step) = first.filter(|step| step.action == Action::CreateKeys) {
+    if let Some(step) = plan.steps.first()
+        && step.action == Action::CreateKeys
+    {
         on_step(&step.to_string())?;
         steps = &steps[1..];
     }
@@ -123,9 +125,10 @@ pub fn apply(
     }
     // Ask for passphrases now, so that the hosts do not stay locked while the operator types.
     issuer.prepare_to_deploy(cluster, plan)?;
+
     let exclusive = if plan.steps.iter().any(changes_nodes) {
         Some(ClusterLock::of_all(cluster, what)?)
-    } else if first.is_some() {
+    } else if !plan.steps.is_empty() {
         // Lock the nodes' hosts anyway, because sidecars have no locks of their own.
         Some(ClusterLock::of_installed(cluster, what, false)?)
     } else {
@@ -135,6 +138,7 @@ pub fn apply(
     if state != facts.state {
         return Err(stale_plan_error());
     }
+
     let mut deployer = Deployer {
         cluster,
         plan,
@@ -148,12 +152,12 @@ pub fn apply(
         sidecars: BTreeMap::new(),
         revision,
     };
-    let path = deployer.execute(steps, exclusive.as_ref(), on_step);
+    let result = deployer.execute(steps, exclusive.as_ref(), on_step);
     // Even if the run was aborted, also report the nodes that failed earlier.
-    let ended = path.as_ref().err().cloned();
+    let fatal = result.as_ref().err().cloned();
     let blockers = plan.blockers.iter().map(Blocker::to_failure);
-    let failures = ended.into_iter().chain(blockers).chain(deployer.failed.into_values());
-    merge_failures(failures.chain(deployer.faults).collect()).map_or(path, Err)
+    let failures = fatal.into_iter().chain(blockers).chain(deployer.failed.into_values());
+    merge_failures(failures.chain(deployer.faults).collect()).map_or(result, Err)
 }
 
 /// Returns whether a step changes the nodes, and therefore needs the locks of all hosts. The other
@@ -192,9 +196,10 @@ impl<'a> Deployer<'a> {
         on_step: StepCallback<'_>,
     ) -> Result<PathBuf, Failure> {
         let (uploads, rest) = split_before(steps, |step| step.action != Action::SendProgram);
-        let (of_nodes, of_sidecars) = split_before(rest, |step| step.of_sidecar().is_some());
+        let (node_steps, sidecar_steps) = split_before(rest, |step| step.of_sidecar().is_some());
         self.execute_steps(uploads, on_step)?;
-        let remaining = Vec::from_iter(of_nodes.iter().filter_map(|it| self.without_failed(it)));
+
+        let remaining = Vec::from_iter(node_steps.iter().filter_map(|it| self.without_failed(it)));
         if remaining.iter().any(changes_nodes)
             && let Some(exclusive) = exclusive
         {
@@ -202,10 +207,11 @@ impl<'a> Deployer<'a> {
             // locked without that binary.
             exclusive.extend()?;
         }
-        if !remaining.is_empty() || !of_sidecars.is_empty() {
+        if !remaining.is_empty() || !sidecar_steps.is_empty() {
             self.check_plan(steps)?;
         }
-        let (installations, later) = split_before(of_nodes, |step| step.action.needs_links());
+
+        let (installations, later) = split_before(node_steps, |step| step.action.needs_links());
         self.execute_steps(installations, on_step)?;
         if !later.is_empty() {
             // Record the locations before nodes start, in case this run does not finish.
@@ -217,9 +223,10 @@ impl<'a> Deployer<'a> {
         if self.facts.reported.is_some() {
             self.remember_members()?;
         }
-        // Publish the trust bundle after a merge, or if a new cluster starts with revocations. The
-        // second case is not read from the steps, because a resumed restore has no step for the
-        // revocations that it has already inherited.
+
+        // Publish the trust bundle if it was merged with the hosts' bundle, or if a new cluster
+        // starts with revocations. The second case is not read from the steps, because a resumed
+        // restore has no step for the revocations that it has already inherited.
         let is_restored = self.state.as_ref().is_some_and(|state| state.backup.is_some());
         let is_new = is_restored || self.facts.state.is_none();
         let has_revocations = !self.issuer.keys().trust_bundle().revocations.is_empty();
@@ -232,11 +239,12 @@ impl<'a> Deployer<'a> {
         if merges || has_inherited {
             self.publish_bundle(on_step)?;
         }
+
         record_directories(self.cluster);
         record_hosts(self.cluster);
         let ssh_config = self.issuer.write_ssh_config(&self.cluster.ssh_targets())?;
         self.record_sidecars()?;
-        self.deploy_sidecars(of_sidecars, on_step)?;
+        self.deploy_sidecars(sidecar_steps, on_step)?;
         Ok(ssh_config)
     }
 
@@ -358,10 +366,11 @@ impl<'a> Deployer<'a> {
 
     /// Writes the new trust bundle to the log, for unreachable nodes and for later backups.
     fn publish_bundle(&self, on_step: StepCallback<'_>) -> Result<(), Failure> {
-        let nodes =
-            self.cluster.node_names().into_iter().filter(|it| !self.failed.contains_key(it));
-        let nodes =
-            nodes.filter(|it| self.facts.nodes.get(it).is_some_and(|it| it.unreachable.is_none()));
+        let has_bundle = |name: &String| {
+            !self.failed.contains_key(name)
+                && self.facts.nodes.get(name).is_some_and(|found| found.unreachable.is_none())
+        };
+        let nodes = self.cluster.node_names().into_iter().filter(has_bundle);
         let delivered = nodes.map(|node| Delivered { node, reached: DeliveryState::Active });
         KeyManager::of(self.cluster).publish(
             self.issuer.keys(),
@@ -390,7 +399,8 @@ impl<'a> Deployer<'a> {
         let Some(previous) = kept else { return Ok(()) };
         state.previous = Some(previous.clone());
         state.save(&cluster.keys_dir)?;
-        let _costs_only_space = Program::forget_others(&cluster.keys_dir, &[&previous]);
+        // Delete the other saved binaries. A failure only wastes disk space.
+        let _ = Program::forget_others(&cluster.keys_dir, &[&previous]);
         Ok(())
     }
 
@@ -426,11 +436,12 @@ impl<'a> Deployer<'a> {
         if let Some(failure) = certified.unsigned.take() {
             return Err(failure);
         }
-        let unread = |node: &&NodeSpec| {
+        // A node fails if its key could not be read from its host.
+        let outcome = |node: &&NodeSpec| {
             let at = certified.unread.iter().position(|error| error.node == node.name);
             at.map_or(Ok(()), |at| Err(Failure::from(certified.unread.swap_remove(at))))
         };
-        Ok(nodes.iter().map(unread).collect())
+        Ok(nodes.iter().map(outcome).collect())
     }
 
     /// Saves the state file of a new cluster, from which the nodes' genesis files are generated.

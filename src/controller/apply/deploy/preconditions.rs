@@ -53,17 +53,17 @@ impl Deployer<'_> {
         let names: BTreeSet<&str> =
             steps.iter().filter_map(Step::of_sidecar).map(|(sidecar, _)| sidecar.name()).collect();
         let mut sidecars: Vec<&SidecarFacts> = self.facts.sidecars.iter().flatten().collect();
-        sidecars.retain(|one| names.contains(one.sidecar.name()));
-        let results = in_parallel(&sidecars, |one| -> Result<(), Failure> {
-            let host = format!("sidecar {}", one.sidecar.name());
-            let newest = one.sidecar.certificate(keys)?;
+        sidecars.retain(|facts| names.contains(facts.sidecar.name()));
+        let results = in_parallel(&sidecars, |facts| -> Result<(), Failure> {
+            let host = format!("sidecar {}", facts.sidecar.name());
+            let newest = facts.sidecar.certificate(keys)?;
             let revoked = newest.as_ref().is_some_and(|it| is_revoked(keys, it));
-            unchanged(&host, "certificate", &one.newest_certificate, &newest)?;
-            unchanged(&host, "certificate", &one.is_revoked, &revoked)?;
-            let Ok(planned) = &one.found else { return Ok(()) };
+            unchanged(&host, "certificate", &facts.newest_certificate, &newest)?;
+            unchanged(&host, "certificate", &facts.is_revoked, &revoked)?;
+            let Ok(planned) = &facts.found else { return Ok(()) };
             // An unreachable sidecar must not block the deployment to other hosts. It is checked
             // later, by `check_sidecar_step`, before a step overwrites its entries.
-            let Ok(now) = one.sidecar.read_installed(cluster, keys) else {
+            let Ok(now) = facts.sidecar.read_installed(cluster, keys) else {
                 return Ok(());
             };
             compare_certificate(&host, planned, &now)?;
@@ -103,7 +103,7 @@ impl Deployer<'_> {
                 let now = read()?;
                 let actions = || {
                     let all = self.plan.steps.iter().filter_map(Step::of_sidecar);
-                    all.filter(|(of, _)| of.name() == name).map(|(_, action)| action)
+                    all.filter(|(target, _)| target.name() == name).map(|(_, action)| action)
                 };
                 // An earlier step of this plan may already have changed the users. So accept the
                 // current list of users if one of the steps writes exactly that list.

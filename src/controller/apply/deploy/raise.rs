@@ -53,6 +53,7 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
         Ok(version) => return Ok(version),
         Err(failure) => failure.message,
     };
+
     let nodes = &cluster.topology.nodes;
     let files = &[names::CLUSTER_VERSION.to_owned()];
     let wanted = Wanted { executable: None, files };
@@ -75,8 +76,10 @@ pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failu
             Err(error) => message += &format!("\n  {name}: {}", error.reason),
         }
     }
-    let read = |role| members.having(role).iter().filter(|it| stored.contains_key(*it)).count();
-    let is_known = read("acceptor") >= members.phase1 && read("learner") > 0;
+
+    let disks_read =
+        |role| members.having(role).iter().filter(|it| stored.contains_key(*it)).count();
+    let is_known = disks_read("acceptor") >= members.phase1 && disks_read("learner") > 0;
     let hint = ctl_hint!("the version was found on too few disks; start a learner: {}", "start");
     let version = if is_known { stored.into_values().max() } else { None };
     version.ok_or_else(|| Failure::new(Code::NoQuorum, message, hint))
@@ -139,6 +142,7 @@ impl NodeManager<'_> {
         if version >= next {
             return Ok(());
         }
+
         let members =
             Membership::reported(&responses).into_iter().flat_map(|reported| reported.members);
         let unlisted = members.map(|member| member.name).find(|name| !responses.contains_key(name));
@@ -158,6 +162,7 @@ impl NodeManager<'_> {
                 ctl_hint!("upgrade all nodes; once they all respond, run: {}", "upgrade --raise");
             return Err(Failure::new(Code::BadSettings, message, hint));
         }
+
         let command = format!("paxos version raise {next}");
         let mut last = "no node was contacted".to_owned();
         for node in &self.cluster.topology.nodes {

@@ -91,14 +91,15 @@ pub(super) fn download_sources<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Ve
     };
     let nodes = changing(cluster, facts);
     let Some(previous) = &state.previous else { return nodes };
-    let copy = previous.path(&cluster.keys_dir);
-    let wanted = Wanted { executable: Some(&copy), files: &[] };
-    let other = in_parallel(&nodes, |node| {
+    let saved_binary = previous.path(&cluster.keys_dir);
+    let wanted = Wanted { executable: Some(&saved_binary), files: &[] };
+    let with_third_binary = in_parallel(&nodes, |node| {
         let found = cluster.host.find(&NodePaths::of(node.0), &wanted);
         (!found.is_ok_and(|found| found.executable == FileState::Same)).then_some(*node)
     });
-    let other: Vec<Node<'a>> = other.into_iter().flatten().collect();
-    if 2 * other.len() >= managed_nodes(cluster, facts).len() { other } else { Vec::new() }
+    let with_third_binary: Vec<Node<'a>> = with_third_binary.into_iter().flatten().collect();
+    let is_at_least_half = 2 * with_third_binary.len() >= managed_nodes(cluster, facts).len();
+    if is_at_least_half { with_third_binary } else { Vec::new() }
 }
 
 /// A downloaded binary, in a temporary directory that is deleted on drop.
@@ -111,8 +112,9 @@ struct DownloadDir(PathBuf);
 
 impl Drop for DownloadDir {
     fn drop(&mut self) {
-        let _costs_only_space = fs::remove_dir_all(&self.0);
-        let _unless_it_has_programs = self.0.parent().map(fs::remove_dir);
+        let _ = fs::remove_dir_all(&self.0);
+        // Remove the parent too, unless it holds saved binaries.
+        let _ = self.0.parent().map(fs::remove_dir);
     }
 }
 
@@ -134,13 +136,14 @@ impl FetchedBinary {
             Failure::new(Code::Internal, message, "free up disk space for the keys directory")
         })?;
         let folder = DownloadDir(folder);
+
         // Try the local nodes first. The first successful download is saved as the main binary,
         // which a rollback installs on local nodes without checking its architecture. It must
         // therefore match this machine.
         nodes.sort_by_key(|(node, found)| {
             (node.connection.login().is_some(), found.running.is_none())
         });
-        // `first` is the first successful download, or the latest error if there is none yet.
+        // `first` is the first successful download, or the latest error if none has succeeded.
         let mut first = Err("no host has one".to_owned());
         let mut architectures = BTreeSet::new();
         for (node, found) in nodes {
@@ -158,7 +161,7 @@ impl FetchedBinary {
             if program.is_ok() {
                 architectures.insert(architecture);
             } else {
-                let _may_be_missing = fs::remove_file(&file);
+                let _ = fs::remove_file(&file);
             }
             first = first.or(program.map_err(|failure| failure.message));
         }

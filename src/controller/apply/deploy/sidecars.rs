@@ -54,7 +54,7 @@ impl Deployer<'_> {
             }
             let Some((sidecar, _)) = steps[0].of_sidecar() else { continue };
             let name = sidecar.name();
-            let faults = self.faults.len();
+            let faults_before = self.faults.len();
             let mut actions = steps.iter().filter_map(|step| Some(step.of_sidecar()?.1));
             if let Some(Start { setup, runs: true }) = actions.find(|it| matches!(it, Start { .. }))
             {
@@ -70,6 +70,7 @@ impl Deployer<'_> {
                     std::thread::sleep(std::mem::replace(&mut pause, RECONNECT_PAUSE));
                 }
             }
+
             let mut only_revokes = false;
             for (step, (_, action)) in steps.iter().zip(steps.iter().filter_map(Step::of_sidecar)) {
                 if only_revokes && *action != RevokeOld {
@@ -95,8 +96,9 @@ impl Deployer<'_> {
                     _ => break,
                 }
             }
-            // An unchanged number of faults means that all of this sidecar's steps succeeded.
-            if faults == self.faults.len() && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
+
+            let has_succeeded = self.faults.len() == faults_before;
+            if has_succeeded && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
                 self.forget(sidecar);
             }
         }
@@ -106,9 +108,10 @@ impl Deployer<'_> {
     /// Deletes the record of a removed sidecar, and its revoked certificate. While that certificate
     /// is in the keys directory, the planner refuses to deploy a new sidecar to this host.
     fn forget(&mut self, sidecar: &Sidecar) {
-        let here = self.issuer.keys().config_files(&sidecar.key_name());
-        for path in [here.certificate, format!("{}.pub", here.key.display()).into()] {
-            let _never_issued = std::fs::remove_file(path);
+        let files = self.issuer.keys().config_files(&sidecar.key_name());
+        for path in [files.certificate, format!("{}.pub", files.key.display()).into()] {
+            // The files are missing if no certificate was ever issued.
+            let _ = std::fs::remove_file(path);
         }
         self.faults.extend(sidecar.forget(self.cluster).err());
     }
@@ -117,14 +120,16 @@ impl Deployer<'_> {
     /// after it is deleted from the inventory. This must happen before anything is sent to the
     /// sidecar's host.
     pub(super) fn record_sidecars(&self) -> Result<(), Failure> {
-        for one in self.facts.sidecars.iter().flatten() {
-            let SidecarFacts { sidecar, found: Ok(found), .. } = one else { continue };
+        for facts in self.facts.sidecars.iter().flatten() {
+            let SidecarFacts { sidecar, found: Ok(found), .. } = facts else { continue };
             if sidecar.wanted.iter().any(|host| host.directory == sidecar.paths.directory) {
                 // Fill in whether the sidecar has copies of TLS or password files. Records of
                 // release 0.3.0 lack that field.
-                let known = (found.is_current && !found.copies.is_empty()).then_some(true);
-                sidecar.clone().save(self.cluster, self.issuer.keys(), |it| {
-                    it.has_copies = known.or(it.has_copies)
+                let has_copies = found.is_current && !found.copies.is_empty();
+                sidecar.clone().save(self.cluster, self.issuer.keys(), |record| {
+                    if has_copies {
+                        record.has_copies = Some(true);
+                    }
                 })?;
             }
         }
@@ -177,11 +182,8 @@ impl Deployer<'_> {
             }),
             SetUsers(text) => {
                 let files = [(USERS.into(), text.clone())].into();
-                let reload = false;
-                let refresh = false;
-                sidecar
-                    .execute(cluster, Some(keys), Task::Install { files, reload, refresh })
-                    .map(drop)
+                let task = Task::Install { files, reload: false, refresh: false };
+                sidecar.execute(cluster, Some(keys), task).map(drop)
             }
             RevokeOld => {
                 // Deliver the revocation even if the wait fails. Otherwise a sidecar could keep its

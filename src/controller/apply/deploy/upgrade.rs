@@ -113,7 +113,7 @@ impl ProgramChange {
         state.save(keys_dir)?;
         let kept: Vec<&Program> = state.program.iter().chain(&state.previous).collect();
         // Delete the other saved binaries. A failure is ignored, because it only wastes disk space.
-        let _left = Program::forget_others(keys_dir, &kept);
+        let _ = Program::forget_others(keys_dir, &kept);
         Ok(())
     }
 

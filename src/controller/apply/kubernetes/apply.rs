@@ -91,12 +91,12 @@ fn as_stored(object: &Value) -> Value {
 fn reason(stderr: &str, object: &Value) -> String {
     let values = object["stringData"].as_object().into_iter().flat_map(|files| files.values());
     let keys = values.filter_map(Value::as_str).filter(|text| text.contains("PRIVATE KEY"));
-    let forms = keys.flat_map(|key| [key.replace('\n', ""), BASE64_STANDARD.encode(key)]);
-    let forms: Vec<String> = forms.collect();
-    let is_secret = |run: &str| {
-        let mut chunks =
-            (LEAK_MATCH_CHARS..=run.len()).map(|end| &run[end - LEAK_MATCH_CHARS..end]);
-        chunks.any(|chunk| forms.iter().any(|form| form.contains(chunk)))
+    let encodings: Vec<String> =
+        keys.flat_map(|key| [key.replace('\n', ""), BASE64_STANDARD.encode(key)]).collect();
+    let is_secret = |word: &str| {
+        let mut windows =
+            (LEAK_MATCH_CHARS..=word.len()).map(|end| &word[end - LEAK_MATCH_CHARS..end]);
+        windows.any(|window| encodings.iter().any(|encoded| encoded.contains(window)))
     };
     let lines = stderr.lines().map(|line| without_encoded(&without_objects(line), is_secret));
     let lines: Vec<String> = lines.filter(|line| !line.trim().is_empty()).collect();
@@ -107,10 +107,10 @@ fn reason(stderr: &str, object: &Value) -> String {
 /// redaction begins at the start of the line. If there is no closing bracket, it extends to the end
 /// of the line.
 fn without_objects(line: &str) -> String {
-    let opens = line.find(['{', '[']);
-    let closes = line.rfind(['}', ']']);
+    let first_open = line.find(['{', '[']);
+    let last_close = line.rfind(['}', ']']);
     let first_close = line.find(['}', ']']);
-    let (start, end) = match (opens, closes) {
+    let (start, end) = match (first_open, last_close) {
         (None, None) => return line.to_owned(),
         (Some(start), None) => (start, line.len()),
         (Some(start), Some(end)) if Some(start) < first_close => (start, end + 1),
@@ -119,10 +119,12 @@ fn without_objects(line: &str) -> String {
     format!("{}{REDACTED}{}", &line[..start], &line[end..])
 }
 
+/// Returns the kubectl options that select the pod's Kubernetes cluster and namespace. `namespace`
+/// overrides the pod's namespace.
 fn target_args(pod: Option<&Pod>, namespace: Option<&str>) -> Vec<String> {
-    let target_args = pod.into_iter().flat_map(Pod::scope);
-    let target_args = target_args.filter(|(name, _)| *name != "namespace" || namespace.is_none());
-    let args = target_args.map(|(name, value)| format!("--{name}={value}"));
+    let options = pod.into_iter().flat_map(Pod::scope);
+    let options = options.filter(|(name, _)| *name != "namespace" || namespace.is_none());
+    let args = options.map(|(name, value)| format!("--{name}={value}"));
     args.chain(namespace.map(|name| format!("--namespace={name}"))).collect()
 }
 
@@ -139,9 +141,9 @@ fn run_piped(command: &mut Command, input: Vec<u8>, limit: Duration) -> Result<V
     let mut output = TimedReader::new(stdout);
     let stderr_tail = StderrCollector::new(stderr);
     // Write from a thread, so that a child that does not read cannot block us. The write returns
-    // when the child exits.
+    // when the child exits. Its error is ignored, because the exit status is checked below.
     std::thread::spawn(move || {
-        let _reported_below = stdin.write_all(&input);
+        let _ = stdin.write_all(&input);
     });
     let read = output.read_tail(OBJECT_BYTES_MAX, Instant::now() + limit);
     if read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut) {

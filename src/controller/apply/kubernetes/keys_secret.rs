@@ -132,6 +132,7 @@ impl KeysSecret {
         {
             return Err(mismatch());
         }
+
         let stored = get(&name, &self.pod).map_err(|why| self.access_error("read", &name, &why))?;
         let Some(stored) = stored else {
             let message = format!("{directory} is a copy of Secret {name}, which no longer exists");
@@ -148,25 +149,32 @@ impl KeysSecret {
                 Err(Failure::new(Code::NotFound, message, hint))
             };
         };
-        let there = files_of(&stored).ok_or_else(|| {
+
+        let secret_files = files_of(&stored).ok_or_else(|| {
             let message = format!("Secret {name} is not a keys directory; nothing was changed");
             Failure::new(Code::BadSettings, message, "give --keys-secret another name")
         })?;
-        let here = read(&self.directory)?;
-        let now = origin.of(&stored, &there);
+        let local_files = read(&self.directory)?;
+        let now = origin.of(&stored, &secret_files);
         match saved {
             // The Secret is unchanged. Keep any unsaved local changes, which this run will save.
             Some(saved) if (&saved.uid, &saved.version) == (&now.uid, &now.version) => {
                 // Restore only the CA keys that are missing locally.
-                let mut lacking = there.clone();
-                lacking.retain(|name, _| CA_KEYS.contains(&&**name) && !here.contains_key(name));
+                let mut lacking = secret_files.clone();
+                lacking.retain(|name, _| {
+                    CA_KEYS.contains(&&**name) && !local_files.contains_key(name)
+                });
                 replace(&self.directory, &Files::new(), &lacking)?;
             }
             // Another run has changed the Secret, so its files replace the local ones.
-            Some(saved) if saved.uid == now.uid => replace(&self.directory, &here, &there)?,
+            Some(saved) if saved.uid == now.uid => {
+                replace(&self.directory, &local_files, &secret_files)?
+            }
             // The directory is not a copy of this Secret yet. Adopt it only if no file would be
             // lost.
-            _ if here.is_empty() || here == there => replace(&self.directory, &here, &there)?,
+            _ if local_files.is_empty() || local_files == secret_files => {
+                replace(&self.directory, &local_files, &secret_files)?
+            }
             _ => return Err(mismatch()),
         }
         *origin = now;

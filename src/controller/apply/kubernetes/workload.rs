@@ -101,19 +101,21 @@ impl<'i> Workload<'i> {
         let common_http = self.http.to_string();
         let own_tuning = tuning_text(&node.tuning);
         let common_tuning = tuning_text(&self.first.tuning);
-        let own = format!("{}.{}", node.name, self.name);
+        let pod_host = format!("{}.{}", node.name, self.name);
         // The node's address must be `POD.SERVICE`. It may be followed by a DNS suffix, which
         // clients in other namespaces need in order to resolve it.
-        let is_own = node
+        let is_pod_host = node
             .host
-            .strip_prefix(&own)
+            .strip_prefix(&pod_host)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+
+        // Each row has an inventory variable, its value, and the value that it must have.
         let wanted: [(&'static str, &str, &str); 10] = [
             ("ansible_kubectl_pod", &pod.name, &node.name),
             ("ansible_kubectl_container", &pod.container, CONTAINER),
             ("ansible_kubectl_namespace", namespace, self.namespace.unwrap_or_default()),
             ("paxos_data_dir", &data_dir, VOLUME),
-            ("paxos_address", &node.host, if is_own { &node.host } else { &own }),
+            ("paxos_address", &node.host, if is_pod_host { &node.host } else { &pod_host }),
             ("paxos_port", &own_port, &common_port),
             ("paxos_listen", &listen, &self.first.listen.join(", ")),
             ("paxos_http", own_http, &common_http),

@@ -182,7 +182,7 @@ impl Drop for ClusterLock {
     fn drop(&mut self) {
         self.stop_sender = None;
         if let Some(renewer) = self.renewer.take() {
-            let _panicked = renewer.join();
+            let _ = renewer.join();
         }
         in_parallel(&self.all_paths, |paths| self.host.release(paths));
     }

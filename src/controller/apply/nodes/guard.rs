@@ -57,35 +57,37 @@ impl NodeManager<'_> {
         // Poll until the disruption is safe, or until temporary problems have had time to clear.
         // The `match` below then decides from the last result.
         let begun = Instant::now();
-        let mut found = None;
+        let mut last_health = None;
         poll_unless_stopped(SETTLE_TIMEOUT, CATCH_UP_TIMEOUT, POLL_INTERVAL, || {
-            found = self.query_faults()?;
-            let Some(found) = &found else { return Ok(Some(())) };
+            last_health = self.query_faults()?;
+            let Some(health) = &last_health else { return Ok(Some(())) };
             let catches_up = |it: &MemberFault| matches!(it.cause, Cause::Lagging | Cause::NoStore);
             // If the cluster appears to be down, keep polling, because an election may be about to
             // finish. If it is still down after `SETTLE_TIMEOUT`, the disruption is allowed, since
             // it cannot cause an outage. A node that is itself faulty does not need this wait.
-            let is_safe = (found.may_serve() || found.availability().is_faulty(node))
-                && keeps_serving(found, node, disruption);
+            let is_safe = (health.may_serve() || health.availability().is_faulty(node))
+                && keeps_serving(health, node, disruption);
             let is_settled =
-                begun.elapsed() >= SETTLE_TIMEOUT && !found.faults.iter().any(catches_up);
+                begun.elapsed() >= SETTLE_TIMEOUT && !health.faults.iter().any(catches_up);
             Ok((is_safe || is_settled).then_some(()))
         })?;
-        match &found {
-            None if disruption == Disruption::Restart => {
+
+        let is_restart = disruption == Disruption::Restart;
+        match &last_health {
+            None if is_restart => {
                 let cluster = &self.cluster.topology.cluster;
                 let message =
                     format!("no node reports the members of {cluster}; {node} was not restarted");
                 let hint = ctl_hint!("see {}, or add --force", "status");
                 Err(Failure::new(Code::NoQuorum, message, hint))
             }
-            Some(it) if disruption == Disruption::Restart && it.has(node, Cause::LogDamaged) => {
+            Some(health) if is_restart && health.has(node, Cause::LogDamaged) => {
                 Err(votes_not_on_disk(node))
             }
-            Some(it) if it.may_serve() && !keeps_serving(it, node, disruption) => {
-                Err(refusal(it, node, disruption))
+            Some(health) if health.may_serve() && !keeps_serving(health, node, disruption) => {
+                Err(refusal(health, node, disruption))
             }
-            _ => Ok(found),
+            _ => Ok(last_health),
         }
     }
 
@@ -208,6 +210,7 @@ pub fn check_before_stop(
     let Some(members) = Membership::reported(&responses) else { return Ok(Vec::new()) };
     let found = ClusterFaults::reported(members, &responses, |_| false);
     let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
+
     if how == Halt::Gently {
         in_parallel(nodes, |node| must_have_log(cluster, node, &found))
             .into_iter()
@@ -217,6 +220,8 @@ pub fn check_before_stop(
     let mut warnings = Vec::from_iter(damaged.map(|name| {
         format!("{}, so {name} will not start again", MemberFault::new(name, Cause::LogDamaged))
     }));
+
+    // Predict the availability of the cluster once the nodes are stopped.
     let mut after = found.availability();
     after.impairments.retain(|(_, it)| *it != Impairment::Unconfirmed);
     after.impairments.extend(names.iter().map(|name| (*name, Impairment::Unavailable)));

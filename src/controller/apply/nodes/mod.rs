@@ -70,10 +70,11 @@ pub fn rolling_restart(
     let mut strangers = cluster.with_hosts(&all, |hosts| must_be_one_cluster(&keys, hosts))?;
     strangers.retain(|name, _| nodes.iter().any(|node| node.name == *name));
     nodes.retain(|node| !strangers.contains_key(&node.name));
+
     let _exclusive = ClusterLock::of_all(cluster, "restart")?;
     let manager = NodeManager::of(cluster)?;
-    let found = manager.query_faults()?;
-    sort_for_rolling(&mut nodes, found.as_ref());
+    let faults = manager.query_faults()?;
+    sort_for_rolling(&mut nodes, faults.as_ref());
     if let Some(first) = nodes.first()
         && let Err(failure) = manager.must_spare(&first.name, Disruption::Restart)
     {
@@ -83,10 +84,11 @@ pub fn rolling_restart(
         return Err(failure);
     }
     nodes.iter().try_for_each(|node| manager.must_be_restartable(node, true))?;
+
     // During an outage, there may be no leader until all faulty nodes have been restarted. So do
     // not wait for a leader between their restarts.
     let blocking =
-        found.filter(|it| !it.may_serve()).map(|it| it.faulty_nodes()).unwrap_or_default();
+        faults.filter(|it| !it.may_serve()).map(|it| it.faulty_nodes()).unwrap_or_default();
     for (at, node) in nodes.iter().enumerate() {
         on_step(&restart_step(&node.name))?;
         if nodes.get(at + 1).is_some_and(|next| blocking.contains(&next.name)) {
@@ -178,10 +180,13 @@ impl<'a> NodeManager<'a> {
             let applied = status.map(|status| status.applied_slot);
             let transfer = status.and_then(|status| status.snapshot_transfer.as_ref());
             let received = transfer.map(|transfer| transfer.received_bytes);
-            // Return `None` once the node has caught up, and otherwise its progress. If no node
-            // reported a chosen slot, `target` is unknown. In that case, report the same progress
-            // on every poll, so that the wait times out.
-            target.map_or(Some((None, None)), |_| (applied < target).then_some((applied, received)))
+            if target.is_none() {
+                // No node reported a chosen slot. Report the same progress on every poll, so that
+                // the wait times out.
+                return Some((None, None));
+            }
+            // Return `None` once the node has caught up, and otherwise its progress.
+            (applied < target).then_some((applied, received))
         })?;
         let Err((applied, _)) = caught_up else { return Ok(()) };
         let message = format!(
@@ -225,15 +230,18 @@ impl<'a> NodeManager<'a> {
                 && let Some(login) = paths.connection.login()
                 && login.node_alias().is_none()
             {
-                let by_way_of = Some(login.loopback_proxy_command(&paths.listen));
-                contacts.push(Contact { proxy: by_way_of, ..direct.clone() });
+                let proxy = Some(login.loopback_proxy_command(&paths.listen));
+                contacts.push(Contact { proxy, ..direct.clone() });
             }
             // An outbound-only node accepts no direct connections.
-            contacts.extend((!node.is_some_and(NodeSpec::dials_out)).then_some(direct));
+            if !node.is_some_and(NodeSpec::dials_out) {
+                contacts.push(direct);
+            }
         }
         let mut responses = self.client.query_all(&contacts, QUERY_TIMEOUT);
         let membership =
             Membership::reported(&responses).or_else(|| state.as_ref().map(Into::into));
+
         // The responses may list members that this machine does not know yet. Query them too.
         let known = |name: &str| contacts.iter().any(|contact| contact.name == name);
         let members = membership.iter().flat_map(|membership| &membership.members);
@@ -299,6 +307,8 @@ impl<'a> NodeManager<'a> {
             if poll_unless_stopped(grace, STARTUP_TIMEOUT, POLL_INTERVAL, poll)?.is_some() {
                 return Ok(());
             }
+
+            // The wait has timed out. Repeat it if a node has logged new progress.
             let now: Vec<String> =
                 waiting.iter().filter_map(|node| self.progress_of_start(node)).collect();
             if now.is_empty() || now == progress {
@@ -306,6 +316,7 @@ impl<'a> NodeManager<'a> {
             }
             progress = now;
         }
+
         let Some((node, response)) = last else { return Ok(()) };
         let why = response.and_then(Result::err).unwrap_or_else(|| "unknown reason".to_owned());
         let message = format!(
@@ -334,9 +345,9 @@ impl<'a> NodeManager<'a> {
         let tail = self.cluster.host.log_tail(&paths, LOG_TAIL_LINES).unwrap_or_default();
         let name = &node.name;
         let log = log_location(node);
-        if let Some(own) = Failure::from_text(&tail.join("\n")).map(Failure::received) {
-            let message = format!("{name} exited during startup: {}", own.message);
-            return Failure::new(own.code, message, format!("{} (log: {})", own.hint, log));
+        if let Some(logged) = Failure::from_text(&tail.join("\n")).map(Failure::received) {
+            let message = format!("{name} exited during startup: {}", logged.message);
+            return Failure::new(logged.code, message, format!("{} (log: {})", logged.hint, log));
         }
         let output = if tail.is_empty() {
             "it printed nothing".to_owned()
@@ -375,6 +386,7 @@ impl<'a> NodeManager<'a> {
                 break;
             }
         }
+
         let why = responses.iter().map(|(name, response)| match response {
             Ok(status) => format!("{name}: {}", status.why),
             Err(error) => format!("{name}: {error}"),

@@ -59,7 +59,10 @@ impl NodeManager<'_> {
     /// not reported, because a node can start without writing its pid file.
     fn disk_problem(&self, paths: &NodePaths, pid: u32) -> Option<String> {
         // The test is skipped for a node in a container image.
-        let host = (paths.layout != Layout::Image).then_some(&self.cluster.host)?;
+        if paths.layout == Layout::Image {
+            return None;
+        }
+        let host = &self.cluster.host;
         let error = host.receive(paths, names::PID, 0o600, format!("{pid}\n").as_bytes()).err()?;
         (!error.is_disk_full).then(|| format!("cannot {}: {}", error.what, error.reason))
     }
@@ -84,7 +87,9 @@ impl NodeManager<'_> {
             // which is incomplete without each pod's environment variables.
             return None;
         }
+
         let path = NodePaths::of(node).path(names::SETTINGS);
+        // `must_be_restartable` requests the settings as the last of the files.
         let settings = match Loaded::parse(found.files.last()?.as_ref()?, &Environment::default()) {
             Ok(loaded) => loaded.settings,
             // The node accepts the file, so the error only means that this controller does not know
@@ -92,6 +97,7 @@ impl NodeManager<'_> {
             Err(_) if output["ok"] == true => return None,
             Err(problems) => return Some(SettingsError::Mistakes { path, problems }.to_string()),
         };
+
         // Valid settings must also keep the node's identity and its directories.
         let is_same = [
             ("cluster", settings.cluster == self.cluster.topology.cluster),

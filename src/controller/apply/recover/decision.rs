@@ -58,38 +58,40 @@ impl<'a> Recovery<'a> {
         mut from: &'a NodeSpec,
         on_step: StepCallback<'_>,
     ) -> Result<Option<PreparedRecovery<'a>>, Failure> {
-        // `open` is the unfinished recovery that this run continues, if any. `waits` is the
-        // configuration number in a recovery file that `from` has not applied yet.
-        let open = begun.filter(|begun| begun.is_continued).map(|begun| &begun.recovery);
-        let waits = self.waiting_recovery(from)?;
-        if open.is_some_and(|open| waits == Some(open.configuration)) {
+        // The unfinished recovery that this run continues, if any.
+        let continued = begun.filter(|begun| begun.is_continued).map(|begun| &begun.recovery);
+        // The configuration number in a recovery file that `from` has not applied yet.
+        let pending_configuration = self.waiting_recovery(from)?;
+        if continued.is_some_and(|record| pending_configuration == Some(record.configuration)) {
             // The recovery file is applied only at startup, so stop the node if it is running.
             halt(self.cluster, &[from], Halt::Gently)?;
             return Ok(None);
         }
+
         // Try the decision before any survivor is stopped, so that a hopeless recovery fails early.
         // The logs of running nodes are estimated from their status, so all of them must have
         // responded.
-        let is_checked = seen.unresponsive.is_empty() && open.is_none();
-        if is_checked {
+        let has_dry_run = seen.unresponsive.is_empty() && continued.is_none();
+        if has_dry_run {
             decide(&seen.state, &seen.held, &seen.extents, &from.name, self.lost)?;
         }
         let stored = self.stored(seen, on_step)?;
         let revision = self.revision_to_continue_at(stored, seen)?;
+
         let held = self.stop_and_read(&seen.nodes, on_step)?;
-        // Checks whether `from` has applied the recovery file of an earlier run. If it has, its log
-        // contains that file's configuration or a later one.
-        let knows = |open: &RecoveryRecord| {
-            held.get(&from.name).is_some_and(|log| log.configuration >= open.configuration)
+        // If `from` has applied the recovery file of an earlier run, its log contains that file's
+        // configuration or a later one.
+        let is_applied = |record: &RecoveryRecord| {
+            held.get(&from.name).is_some_and(|log| log.configuration >= record.configuration)
         };
-        if open.is_some_and(knows) {
+        if continued.is_some_and(is_applied) {
             return Ok(None);
         }
         let state = as_logged(&self.state, &held);
         let extents =
             held.iter().map(|(name, log)| (name.clone(), LogExtent::of_log(log))).collect();
         let mut decided = decide(&state, &held, &extents, &from.name, self.lost);
-        if decided.is_err() && is_checked && begun.is_none() {
+        if decided.is_err() && has_dry_run && begun.is_none() {
             // The logs may have advanced since the operator chose `from`. Use the survivor that is
             // now furthest ahead.
             from = self.cluster.known_node(&by_progress(&state, &held)[0])?;
@@ -99,6 +101,7 @@ impl<'a> Recovery<'a> {
         if grants.is_new_voter {
             must_allow_new_voter(from, stored, seen)?;
         }
+
         let last = decision.recovery.last.0;
         list_removed(&mut decision, &state, &held, stored);
         // Append a chosen entry that makes the store jump to the new revision.
@@ -136,7 +139,7 @@ impl<'a> Recovery<'a> {
         seen: &Survivors<'a>,
         on_step: StepCallback<'_>,
     ) -> Result<Option<StoreSummary>, Failure> {
-        let of = |status: &StatusReport| {
+        let summary_of = |status: &StatusReport| {
             Some(StoreSummary { version: status.cluster_version?, revision: status.revision? })
         };
         let stores = with_store(&seen.state, &seen.extents);
@@ -144,13 +147,16 @@ impl<'a> Recovery<'a> {
         let Some((name, _)) = best else { return Ok(None) };
         let node = self.cluster.known_node(name)?;
         if seen.running.contains(name) || self.waiting_recovery(node)?.is_some() {
-            return Ok(seen.responses.get(name).and_then(|response| of(response.as_ref().ok()?)));
+            return Ok(seen
+                .responses
+                .get(name)
+                .and_then(|response| summary_of(response.as_ref().ok()?)));
         }
         on_step(&format!("{name}: start, to read the revision of its store"))?;
         self.start(node)?;
         let manager = NodeManager::of(self.cluster)?;
         manager.wait_responsive(&[node])?;
-        Ok(manager.client.query(&[node], QUERY_TIMEOUT).values().flatten().find_map(of))
+        Ok(manager.client.query(&[node], QUERY_TIMEOUT).values().flatten().find_map(summary_of))
     }
 
     /// Returns the revision at which the store should continue after the recovery. The recovery
@@ -165,8 +171,8 @@ impl<'a> Recovery<'a> {
         stored: Option<StoreSummary>,
         seen: &Survivors<'_>,
     ) -> Result<Option<u64>, Failure> {
-        if let Some(StoreSummary { version, .. }) =
-            stored.filter(|s| s.version < COORDINATION_VERSION)
+        if let Some(StoreSummary { version, .. }) = stored
+            && version < COORDINATION_VERSION
         {
             let message =
                 format!("cluster version {version} cannot skip revisions; no log was changed");
@@ -179,8 +185,8 @@ impl<'a> Recovery<'a> {
         // If no store survives, the last revision is unknown. Estimate it by assuming that every
         // chosen slot created a revision.
         let slots = || seen.extents.values().map(|extent| extent.chosen).max().unwrap_or(0);
-        next_revision(self.revision, stored.map_or_else(slots, |s| s.revision), SystemTime::now())
-            .map(Some)
+        let last_revision = stored.map_or_else(slots, |store| store.revision);
+        next_revision(self.revision, last_revision, SystemTime::now()).map(Some)
     }
 }
 
@@ -213,8 +219,8 @@ fn list_removed(
 ) {
     let before = newest_logged(held).map(|newest| newest.removed().clone()).unwrap_or_default();
     if !before.is_empty() || stored.is_some_and(|stored| stored.version >= COORDINATION_VERSION) {
-        let ever = before.into_iter().chain(state.nodes.iter().map(|node| NodeId(node.id)));
+        let removed = before.into_iter().chain(state.nodes.iter().map(|node| NodeId(node.id)));
         let recovery = &mut decision.recovery;
-        recovery.configuration = recovery.configuration.clone().with_removed(ever);
+        recovery.configuration = recovery.configuration.clone().with_removed(removed);
     }
 }

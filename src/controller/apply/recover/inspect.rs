@@ -57,21 +57,24 @@ pub(crate) struct Survivors<'a> {
 /// * A recovery is unnecessary or cannot help.
 pub fn inspect_survivors(cluster: &Cluster, lost: &[String]) -> Result<SurvivorReport, Failure> {
     let state = cluster.deployed_state()?;
-    let open = state.recoveries.iter().find(|recovery| !recovery.done).cloned();
-    let lost = match &open {
+    let unfinished = state.recoveries.iter().find(|recovery| !recovery.done).cloned();
+    let lost = match &unfinished {
         _ if !lost.is_empty() => lost.to_vec(),
-        Some(open) => [open.lost.clone(), missing(cluster, &state)].concat(),
+        Some(record) => [record.lost.clone(), missing(cluster, &state)].concat(),
         None => missing(cluster, &state),
     };
     let recovery = Recovery { cluster, lost: &lost, state, revision: None };
     let seen = recovery.inspect()?;
     recovery.must_help(&seen)?;
+
     let state = &seen.state;
     let mut names = by_progress(state, &seen.held);
     let mut grants = RoleGrants::default();
-    // An unfinished recovery (`open`) must continue from the same survivor, so list it first.
-    if let Some(open) = open.as_ref().filter(|open| names.contains(&open.from)) {
-        names.sort_by_key(|name| *name != open.from);
+    // An unfinished recovery must continue from the same survivor, so list that survivor first.
+    if let Some(record) = &unfinished
+        && names.contains(&record.from)
+    {
+        names.sort_by_key(|name| *name != record.from);
     } else if seen.unresponsive.is_empty() {
         // A recovery continues from the log of one survivor, but not every log is suitable. Sort
         // the suitable nodes first, because the command that is suggested to the operator uses the
@@ -80,6 +83,7 @@ pub fn inspect_survivors(cluster: &Cluster, lost: &[String]) -> Result<SurvivorR
         names.sort_by_cached_key(|name| decide(name).is_err());
         grants = decide(&names[0])?.1;
     }
+
     let survivor = |name: String| {
         let remains = &seen.held[&name];
         let running = seen.running.contains(&name);
@@ -96,7 +100,7 @@ pub fn inspect_survivors(cluster: &Cluster, lost: &[String]) -> Result<SurvivorR
         seen.responses.values().flatten().filter_map(|status| status.cluster_version).max();
     Ok(SurvivorReport {
         survivors: names.into_iter().map(survivor).collect(),
-        loses_nothing: open.is_none_or(|open| open.loses_nothing)
+        loses_nothing: unfinished.is_none_or(|record| record.loses_nothing)
             && loses_nothing(state, &seen.held),
         promoted: grants.described(),
         cannot_jump: version.is_some_and(|version| version < COORDINATION_VERSION),
@@ -223,12 +227,14 @@ impl<'a> Recovery<'a> {
         }
         must_be_here(cluster, &cluster.named_nodes(&[])?)?;
         self.must_be_gone()?;
+
         let (nodes, found) = self.survivors()?;
         let running = nodes.iter().zip(&found).filter(|(_, found)| found.running.is_some());
         let running: Vec<&NodeSpec> = running.map(|(node, _)| *node).collect();
         let mut contacts = cluster.contacts();
         contacts.retain(|contact| running.iter().any(|node| node.name == contact.name));
         let responses = cluster.node_client()?.query_all(&contacts, QUERY_TIMEOUT);
+
         let mut held = BTreeMap::new();
         let mut unresponsive = Vec::new();
         let stopped = nodes.iter().filter(|node| !running.iter().any(|runs| runs == *node));
@@ -241,18 +247,25 @@ impl<'a> Recovery<'a> {
         let known = known.unwrap_or_else(|| as_logged(state, &held));
         let of_log = |(name, log): (&String, &Remains)| (name.clone(), LogExtent::of_log(log));
         let mut extents: BTreeMap<String, LogExtent> = held.iter().map(of_log).collect();
+
+        // Estimate the logs of the running nodes from their status reports.
         let statuses = || responses.values().flatten();
-        let led = statuses().filter(|status| status.leader.is_some());
-        let led_to = led.map(|status| status.chosen_slot).max().unwrap_or(0);
+        let with_leader = statuses().filter(|status| status.leader.is_some());
+        let chosen_with_leader = with_leader.map(|status| status.chosen_slot).max().unwrap_or(0);
         let serves = statuses().any(has_quorum);
         for node in &running {
             let report = responses.get(&node.name).and_then(|response| response.as_ref().ok());
-            unresponsive.extend(report.is_none().then(|| node.name.clone()));
+            if report.is_none() {
+                unresponsive.push(node.name.clone());
+            }
             // Treat all nodes that have a leader as equally up to date, by giving each the highest
-            // chosen slot among them (`led_to`). Their reports differ only because they were
-            // queried at different times.
-            let chosen = report
-                .map_or(0, |report| report.leader.as_ref().map_or(report.chosen_slot, |_| led_to));
+            // chosen slot among them. Their reports differ only because they were queried at
+            // different times.
+            let chosen = match report {
+                Some(report) if report.leader.is_some() => chosen_with_leader,
+                Some(report) => report.chosen_slot,
+                None => 0,
+            };
             // Count a node that has lost its vote as *fenced* (barred from voting) only if the
             // cluster has no working quorum.
             let is_voteless = statuses().any(|status| status.voteless.contains(&node.name));

@@ -176,28 +176,34 @@ impl<'a> Recovery<'a> {
     ) -> Result<Recovered, Failure> {
         let cluster = self.cluster;
         let lost = self.lost;
-        let begun = begun(&mut self.state, &from.name, lost)?;
+        let unfinished = unfinished_recovery(&mut self.state, &from.name, lost)?;
         let seen = self.inspect()?;
         self.must_help(&seen)?;
-        // `None` if an earlier run has already delivered the recovery file.
-        let decided = self.decision(begun.as_ref(), &seen, from, on_step)?;
+
+        // Step 2. The result is `None` if an earlier run has already delivered the recovery file.
+        let decided = self.decision(unfinished.as_ref(), &seen, from, on_step)?;
         let from = decided.as_ref().map_or(from, |decided| decided.from);
+
+        // Step 3: record the lost nodes, and revoke their keys.
         if let Some(PreparedRecovery { decision, .. }) = &decided {
             let names = if lost.is_empty() { "the lost votes".to_owned() } else { lost.join(", ") };
             on_step(&format!("give up {names}"))?;
-            record_recovery(&mut self.state, begun, &from.name, lost, decision);
+            record_recovery(&mut self.state, unfinished, &from.name, lost, decision);
             self.state.save(&cluster.keys_dir)?;
         }
         let unrevoked = self.revoke_lost(issuer, on_step)?;
-        let mut not_there = cluster.node_names();
-        not_there.retain(|name| self.state.lost(name).is_some());
-        KeyManager::of(cluster).leaving_out(&not_there)?.deliver(issuer.keys(), on_step)?;
+        let mut lost_nodes = cluster.node_names();
+        lost_nodes.retain(|name| self.state.lost(name).is_some());
+        KeyManager::of(cluster).leaving_out(&lost_nodes)?.deliver(issuer.keys(), on_step)?;
+
+        // Steps 4 and 5: send the recovery file, and start the survivors.
         if let Some(PreparedRecovery { decision, .. }) = &decided {
             let number = decision.recovery.configuration.number.0;
             on_step(&format!("{}: write configuration {number}", from.name))?;
             self.send_recovery(from, decision)?;
         }
         let revision = self.start_survivors(from, &seen.nodes, decided.as_ref(), on_step)?;
+
         for recovery in &mut self.state.recoveries {
             recovery.done = true;
         }
@@ -314,6 +320,7 @@ impl<'a> Recovery<'a> {
             manager.wait_caught_up(&NodeSpec { learner, ..(*node).clone() })?;
         }
         let responses = manager.client.query(&order, QUERY_TIMEOUT);
+
         // Check whether the revision has really jumped. A cluster at an old version ignores the
         // jump, and may have raised its version since. If an earlier run chose the revision, its
         // value is unknown here. A jump is then recognised by a revision above the last chosen
@@ -323,6 +330,7 @@ impl<'a> Recovery<'a> {
             status.revision.filter(|revision| *revision >= least)
         });
         let revision = jumped.max();
+
         // Verify that the new configuration contains only survivors.
         let reported = Membership::reported(&responses);
         let mut reported = reported.into_iter().flat_map(|reported| reported.members);
@@ -348,7 +356,7 @@ struct UnfinishedRecovery {
 /// Returns the unfinished recovery, if any. `from` must be the survivor from which that recovery
 /// started, unless that survivor is now lost too. Recovering from two different survivors could
 /// make their logs diverge.
-fn begun(
+fn unfinished_recovery(
     state: &mut ClusterState,
     from: &str,
     lost: &[String],
@@ -357,16 +365,16 @@ fn begun(
         return Ok(None);
     };
     let recovery = open.clone();
-    // Whether more nodes are lost than when that recovery started.
-    let more = lost.iter().any(|name| !open.lost.contains(name));
-    if open.from == from && !more {
+    let has_new_losses = lost.iter().any(|name| !open.lost.contains(name));
+    if open.from == from && !has_new_losses {
         return Ok(Some(UnfinishedRecovery { recovery, is_continued: true }));
     }
-    if more && (open.from == from || lost.contains(&open.from)) {
+    if has_new_losses && (open.from == from || lost.contains(&open.from)) {
         // This change is saved later, together with the new recovery's record.
         open.done = true;
         return Ok(Some(UnfinishedRecovery { recovery, is_continued: false }));
     }
+
     let names = open.lost.join(",");
     let from = &open.from;
     let at = &open.at;
@@ -452,7 +460,7 @@ mod tests {
     fn an_unfinished_recovery_continues_only_from_the_same_log() {
         let is_continued = |from: &str, lost: &[&str]| {
             let mut state = open();
-            let begun = begun(&mut state, from, &names(lost));
+            let begun = unfinished_recovery(&mut state, from, &names(lost));
             let done = state.recoveries[0].done;
             begun.map(|begun| (begun.map(|begun| begun.is_continued), done))
         };
@@ -468,6 +476,9 @@ mod tests {
         assert!(refused.hint.contains("--from n1 --lost n3 --confirm c"), "{refused:?}");
         let mut settled = open();
         settled.recoveries[0].done = true;
-        assert!(begun(&mut settled, "n2", &names(&["n3"])).is_ok_and(|begun| begun.is_none()));
+        assert!(
+            unfinished_recovery(&mut settled, "n2", &names(&["n3"]))
+                .is_ok_and(|begun| begun.is_none())
+        );
     }
 }

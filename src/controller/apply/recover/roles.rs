@@ -73,17 +73,17 @@ pub(super) fn able_to_serve(
     let newest = logs.iter().map(|log| log.chosen).max().unwrap_or(0);
     // Starting at the slot `chosen`, follow the logs for as long as they leave no gap.
     let catches_up = |chosen: u64| {
-        let further = |reached: u64, log: &LogExtent| {
+        let extend = |reached: u64, log: &LogExtent| {
             if log.first <= reached.saturating_add(1) { reached.max(log.chosen) } else { reached }
         };
-        logs.iter().fold(chosen, further) >= newest
+        logs.iter().fold(chosen, extend) >= newest
     };
     let is_able = |(name, extent): &(&String, &LogExtent)| {
         let learns = is_learner(state, name);
         let votes = state.node(name).is_some_and(|node| node.generation.is_some());
         // A member without roles receives no proposals, so its log is never complete.
-        let is_whole = extent.first <= 1 && (learns || votes || is_proposer(state, name));
-        ((learns && extent.has_store) || is_whole) && catches_up(extent.chosen)
+        let has_whole_log = extent.first <= 1 && (learns || votes || is_proposer(state, name));
+        ((learns && extent.has_store) || has_whole_log) && catches_up(extent.chosen)
     };
     extents.iter().filter(is_able).map(|(name, _)| name.clone()).collect()
 }
@@ -115,12 +115,13 @@ impl RoleGrants {
         let mut grants = RoleGrants::default();
         let Some(base) = held.get(from) else { return grants };
         // `from` must become an acceptor if it has more chosen entries than every surviving voter.
-        let is_as_far =
+        let is_up_to_date_voter =
             |(name, log): (&String, &Remains)| votes(state, name, log) && log.chosen >= base.chosen;
-        if !held.iter().any(is_as_far) {
-            let own = if base.fenced { None } else { base.generation.map(VoterGeneration) };
-            grants.acceptor = Some((from.to_owned(), own.unwrap_or(fresh)));
-            grants.is_new_voter = own.is_none();
+        if !held.iter().any(is_up_to_date_voter) {
+            // A fenced node is barred from voting with its log, so it needs a new generation.
+            let existing = if base.fenced { None } else { base.generation.map(VoterGeneration) };
+            grants.acceptor = Some((from.to_owned(), existing.unwrap_or(fresh)));
+            grants.is_new_voter = existing.is_none();
         }
         if !held.keys().any(|name| is_proposer(state, name)) {
             grants.proposer = Some(from.to_owned());

@@ -108,25 +108,26 @@ pub(crate) fn decide_with(
     let base = source_log(state, survivors, from, grants)?;
     let best = best_votes(survivors)?;
     let last = survivors.values().map(|remains| remains.last).max().unwrap_or(0);
+
     // Votes that the source node already has need not be copied to it. But if the recovery makes
     // the source node a new voter, the node discards its own votes, so all votes must be copied.
     let base_votes = votes_of(base)?;
-    let own: BTreeMap<Slot, Ballot> = if grants.is_new_voter {
+    let base_ballots: BTreeMap<Slot, Ballot> = if grants.is_new_voter {
         BTreeMap::new()
     } else {
         base_votes.map(|vote| (vote.slot, vote.ballot)).collect()
     };
-    // The merged votes beyond the source node's chosen prefix. `learned` tests for a slot in that
-    // range whose chosen entry the source node already has.
-    let above = || best.values().filter(|vote| vote.slot.0 > base.chosen);
+    let beyond_prefix = || best.values().filter(|vote| vote.slot.0 > base.chosen);
+    // Whether the source node has the chosen entry of a slot beyond its chosen prefix.
     let learned = |slot: u64| base.learned.contains(&slot);
     let is_chosen = |vote: &&Vote<Bytes>| learned(vote.slot.0) || is_known_chosen(vote);
     // A vote is carried (copied to the source node) unless that node already has the chosen entry,
     // or a vote with the same or a higher ballot.
     let is_carried = |vote: &&Vote<Bytes>| {
-        own.get(&vote.slot).is_none_or(|ballot| *ballot < vote.ballot) && !learned(vote.slot.0)
+        base_ballots.get(&vote.slot).is_none_or(|ballot| *ballot < vote.ballot)
+            && !learned(vote.slot.0)
     };
-    let carried: Vec<Vote<Bytes>> = above().filter(is_carried).cloned().collect();
+    let carried: Vec<Vote<Bytes>> = beyond_prefix().filter(is_carried).cloned().collect();
     let bytes: usize = carried.iter().map(|vote| encode_vote(vote).len()).sum();
     if bytes > VOTES_BYTES_MAX {
         return Err(format!(
@@ -134,12 +135,13 @@ pub(crate) fn decide_with(
              {VOTES_BYTES_MAX}; choose another node with --from"
         ));
     }
-    let held = |slot: &u64| learned(*slot) || best.contains_key(&Slot(*slot));
-    let open = base.chosen.saturating_add(1)..=last;
+
+    let has_entry = |slot: &u64| learned(*slot) || best.contains_key(&Slot(*slot));
+    let open_slots = base.chosen.saturating_add(1)..=last;
     let cluster = u128::from_str_radix(&state.cluster_id, 16).map_err(|error| error.to_string())?;
     Ok(Decision {
-        taken_over: above().filter(|vote| !is_chosen(vote)).count() as u64,
-        empty: open.filter(|slot| !held(slot)).count() as u64,
+        taken_over: beyond_prefix().filter(|vote| !is_chosen(vote)).count() as u64,
+        empty: open_slots.filter(|slot| !has_entry(slot)).count() as u64,
         loses_nothing: loses_nothing(state, survivors),
         recovery: UnsafeRecovery {
             cluster: ClusterId(cluster),
@@ -178,6 +180,7 @@ fn source_log<'a>(
             _ => {}
         }
     }
+
     if !votes(state, from, base) && grants.acceptor.is_none() {
         return Err(format!("{from} does not vote, or is fenced; choose an acceptor with --from"));
     }
@@ -273,6 +276,7 @@ fn configuration(
     let acceptors = members.values().filter(|member| member.roles.acceptor.is_some()).count();
     let acceptors = u16::try_from(acceptors)?;
     let quorums = QuorumSystem::majority(acceptors)?;
+
     // The new configuration number must exceed every number used so far. The survivors' logs may
     // not show them all, because an earlier recovery attempt may have reached only a node that is
     // now lost. So include the attempts recorded in the state file.
@@ -280,8 +284,8 @@ fn configuration(
     let known = known.chain(state.recoveries.iter().map(|recovery| recovery.configuration));
     // The recovered votes may contain configuration entries, so the new number must exceed their
     // numbers too.
-    let open = best.values().filter_map(configuration_in).map(|open| open.number.0);
-    let known = known.chain(open);
+    let in_votes = best.values().filter_map(configuration_in).map(|voted| voted.number.0);
+    let known = known.chain(in_votes);
     let number = ConfigurationNumber(known.max().unwrap_or(0).saturating_add(1));
     Ok(Configuration::new(number, members, quorums)?)
 }
@@ -296,7 +300,8 @@ fn voters_left(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> u
 /// one survivor has the write.
 pub fn loses_nothing(state: &ClusterState, survivors: &BTreeMap<String, Remains>) -> bool {
     let gone = state.acceptors().count().saturating_sub(voters_left(state, survivors));
-    gone < usize::from(state.quorums().1)
+    let (_, phase2) = state.quorums();
+    gone < usize::from(phase2)
 }
 
 /// Returns whether the surviving voters form a quorum for both phases.

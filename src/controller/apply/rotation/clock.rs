@@ -74,20 +74,22 @@ impl KeyManager<'_> {
     fn offset(&self, keys: &ClusterKeys, node: &NodeSpec) -> Option<i64> {
         let found =
             self.cluster.inspect_trust(node).ok().filter(|found| found.running.is_some())?;
-        let used = self.cluster.host.status(&NodePaths::of(node)).ok()?.certificates?.host;
+        let in_use = self.cluster.host.status(&NodePaths::of(node)).ok()?.certificates?.host;
         let now = seconds(SystemTime::now());
         let text = file_in(&found, HOST_CERTIFICATE).and_then(|file| str::from_utf8(file).ok());
         let on_host = text.and_then(|text| Certificate::from_openssh(text.trim()).ok());
+
         // Find the expiry time of the certificate that the node uses. If the file on the host is
         // another certificate, look the serial number up among the issued ones.
-        let ends = match on_host.filter(|certificate| certificate.serial() == used.serial.0) {
+        let expiry = match on_host.filter(|certificate| certificate.serial() == in_use.serial.0) {
             Some(certificate) => i64::try_from(certificate.valid_before()).ok()?,
             None => {
                 let issued = keys.issued().ok()?;
-                seconds(issued.iter().find(|one| one.serial == used.serial.0)?.valid_before)
+                seconds(issued.iter().find(|record| record.serial == in_use.serial.0)?.valid_before)
             }
         };
-        ends.checked_sub(used.remaining_seconds)?.checked_sub(now)
+        let node_time = expiry.checked_sub(in_use.remaining_seconds)?;
+        node_time.checked_sub(now)
     }
 }
 

@@ -159,11 +159,13 @@ impl Issuer {
         plan: &Plan,
     ) -> Result<(), KeysError> {
         let now = SystemTime::now();
-        let of = |action: Action| plan.steps.iter().filter(move |step| step.action == action);
-        if of(Action::Merge(self.keys.bundle.epoch)).chain(of(Action::RevokeKey)).next().is_some() {
+        let steps_with =
+            |action: Action| plan.steps.iter().filter(move |step| step.action == action);
+        let has_step = |action: Action| steps_with(action).next().is_some();
+        if has_step(Action::Merge(self.keys.bundle.epoch)) || has_step(Action::RevokeKey) {
             defer_key_error(self.load_signers(&[Root]))?;
         }
-        if of(Action::IssueOperator).next().is_some() {
+        if has_step(Action::IssueOperator) {
             self.load_signers(&[Operator])?;
         }
         for (_, action) in plan.steps.iter().filter_map(Step::of_sidecar) {
@@ -182,7 +184,7 @@ impl Issuer {
                 !self.keys.is_certified(&node.name, node.id, now).unwrap_or(false)
             })
         };
-        if of(Action::Certify).flat_map(|step| &step.nodes).any(is_uncertified) {
+        if steps_with(Action::Certify).flat_map(|step| &step.nodes).any(is_uncertified) {
             self.load_signers(&Signing::Nodes.cas())?;
         }
         Ok(())

@@ -133,17 +133,19 @@ impl<'a> KeyManager<'a> {
             };
             delivered.push(Delivered { node: node.name.clone(), reached });
         }
+
         // If a node is not installed where the inventory says, the inventory may be wrong. Check
         // whether the node is installed elsewhere, where it would still have the old credentials.
-        let empty = delivered.iter().filter(|one| one.reached == DeliveryState::NotInstalled);
-        let mut empty: Vec<String> = empty.map(|one| one.node.clone()).collect();
-        empty.retain(|name| !self.left_out.contains(name));
-        for stray in found_elsewhere(self.cluster, &empty) {
-            delivered.retain(|one| one.node != stray.name);
+        let absent = delivered.iter().filter(|it| it.reached == DeliveryState::NotInstalled);
+        let mut absent: Vec<String> = absent.map(|it| it.node.clone()).collect();
+        absent.retain(|name| !self.left_out.contains(name));
+        for stray in found_elsewhere(self.cluster, &absent) {
+            delivered.retain(|it| it.node != stray.name);
             let why = format!("{stray}, not where the inventory says, so it got no credentials");
             let hint = "use the inventory that the cluster was deployed with";
             missed.push(Missed { why: Failure::new(Code::Internal, why, hint), name: stray.name });
         }
+
         self.publish(keys, &delivered, on_step)?;
         // A member that the inventory does not list cannot be reached, so it counts as missed.
         for (name, _) in self.cluster.members_known_to(&self.active(&delivered))? {

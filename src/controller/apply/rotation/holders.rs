@@ -112,6 +112,7 @@ impl KeyManager<'_> {
 
 /// Returns the first word of each line of an access list, unless the key in that line is revoked.
 fn unrevoked_names<'a>(keys: &'a ClusterKeys, list: &'a str) -> impl Iterator<Item = &'a str> {
+    // The position of the key depends on the kind of list, so try the text after every space.
     let is_revoked =
         |line: &str| line.match_indices(' ').any(|(at, _)| keys.is_revoked(&line[at..]));
     let entries = list.lines().filter(move |line| !line.starts_with('#') && !is_revoked(line));

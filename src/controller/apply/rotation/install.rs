@@ -72,14 +72,17 @@ impl KeyManager<'_> {
         reload: bool,
     ) -> Result<DeliveryState, HostError> {
         let found = self.cluster.inspect_trust(node)?;
-        let Some(own_key) = key_in(&found, node)? else { return Ok(DeliveryState::NotInstalled) };
+        let Some(current_key) = key_in(&found, node)? else {
+            return Ok(DeliveryState::NotInstalled);
+        };
         let paths = NodePaths::of(node);
         let unreadable = |error: KeysError| {
             let hint = "fix the local keys directory";
             HostError::new(&paths, "collect its keys", error.to_string(), hint)
         };
-        let line = next_key.unwrap_or(&own_key);
-        let serials = keys.node_serials(&node.name, line).map_err(unreadable)?;
+
+        let public_key = next_key.unwrap_or(&current_key);
+        let serials = keys.node_serials(&node.name, public_key).map_err(unreadable)?;
         // Do not deliver certificates that are not yet valid. The signing machine's clock was wrong
         // when they were issued, so they must be renewed.
         let is_early =
@@ -91,9 +94,11 @@ impl KeyManager<'_> {
             // anyway, because it may contain an urgent revocation.
             false => keys.bundle_files_for(&found),
         };
+
         let has_bundle = files.iter().any(|file| file.name == identity::BUNDLE);
         check_cluster_and_bundle(keys, node, &found, has_bundle)?;
         let is_written = self.write_files(node, &files, &found)?;
+
         // An earlier run may have written the files and died before it reloaded the node.
         let reload = reload || is_written || found.outdated.keys;
         let serial = |name| {
@@ -157,6 +162,7 @@ impl KeyManager<'_> {
                 Ok(false)
             }
         };
+
         if !reload && is_active()? {
             return Ok(DeliveryState::Active);
         }

@@ -1,5 +1,6 @@
-//! Finds out what the hosts know about a name, because another copy of the keys directory may have
-//! issued its certificates.
+//! Reads what the hosts know about the permissions and keys of a *name*: a person, application or
+//! sidecar to which certificates are issued. Each operator may have a separate copy of the keys
+//! directory, so this copy may not know all certificates of a name.
 //!
 //! Each node's host keeps the certificate that `keys issue` last signed for a name. The node does
 //! not read it. A host cannot forge such a record, because it is signed by the operator CA.
@@ -26,7 +27,7 @@ use paxos_ssh_interface::wire::error::Failure;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-/// The hosts' records of some names.
+/// What [`KeyManager::catch_up_with_names`] has read from the hosts.
 #[derive(Default)]
 pub struct Records<'a> {
     /// The nodes whose hosts were read.
@@ -103,12 +104,14 @@ impl<'a> KeyManager<'a> {
             let paths = NodePaths::of(node);
             self.cluster.host.receive(&paths, &record_file(name), 0o644, line.as_bytes())
         });
+        // `Result::or` yields an error only if all results are errors.
         let error = results.into_iter().reduce(Result::or)?.err()?;
         Some(format!("other copies of the keys directory cannot see this certificate: {error}"))
     }
 
     /// Resolves the target of a revocation. For a person's name, also returns the fingerprints of
-    /// the keys that are revoked with it: its plain keys, and a sidecar's key.
+    /// the keys that are revoked with it: its plain keys (which log in without a certificate), and
+    /// a sidecar's key.
     pub(super) fn with_keys_of_name(
         &self,
         keys: &ClusterKeys,
@@ -118,17 +121,17 @@ impl<'a> KeyManager<'a> {
         let (Target::Name(name) | Target::Person(name)) = target else {
             return Ok((target.clone(), BTreeSet::new()));
         };
-        let mut prints = self.plain_keys_of(keys, name, on_step)?;
+        let mut fingerprints = self.plain_keys_of(keys, name, on_step)?;
         if name.starts_with(SIDECAR_PREFIX) {
-            prints.extend(self.sidecar_keys_of(keys, name)?);
+            fingerprints.extend(self.sidecar_keys_of(keys, name)?);
         }
-        if prints.is_empty() {
-            return Ok((target.clone(), prints));
+        if fingerprints.is_empty() {
+            return Ok((target.clone(), fingerprints));
         }
         if matches!(target, Target::Name(_)) && keys.node_path(name, NODE_KEY).exists() {
             return Err(KeysError::Ambiguous(name.clone()).into());
         }
-        Ok((Target::Person(name.clone()), prints))
+        Ok((Target::Person(name.clone()), fingerprints))
     }
 
     /// Returns the fingerprints of the plain keys that the inventory, or most hosts, list under
@@ -141,6 +144,7 @@ impl<'a> KeyManager<'a> {
         on_step: StepCallback<'_>,
     ) -> Result<BTreeSet<String>, Failure> {
         let print_of = |it: &ListedKey| (it.name == name).then(|| fingerprint(&it.key));
+        // The number of hosts that list each fingerprint.
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for (_, found) in self.installed(keys, Vec::new()) {
             let people = AccessLists::of(&found).people;
@@ -149,6 +153,7 @@ impl<'a> KeyManager<'a> {
                 *counts.entry(print).or_default() += 1;
             }
         }
+
         let mut prints: BTreeSet<String> =
             self.cluster.plain_keys.iter().filter_map(print_of).collect();
         for (print, count) in counts {

@@ -47,6 +47,7 @@ impl KeyManager<'_> {
         if let Some((node, why)) = refused {
             return Err(format!("login at {node} with a new certificate failed: {why}"));
         }
+
         let ca_key = keys.signing_key(CaRole::Host).map_err(|error| error.to_string())?;
         let dial = |node: &&NodeSpec| Dial {
             node: node.name.clone(),
@@ -139,7 +140,7 @@ fn missing_link(
         // Status reports cover only members, so do not wait for a non-member.
         member.is_none() || heard.is_some_and(|seconds| seconds < within.as_secs_f64())
     };
-    let own = match responses.get(node) {
+    let node_status = match responses.get(node) {
         Some(Ok(status)) => status,
         Some(Err(why)) => return Some(format!("it did not respond: {why}")),
         None => return Some("it did not respond".to_owned()),
@@ -148,14 +149,17 @@ fn missing_link(
     if let Some(Err(why)) = responses.get(&leader) {
         return Some(format!("the leader, {leader}, did not respond: {why}"));
     }
-    let concerned = |name: &str| name != node && (leader == node || leader == name);
-    let others = responses.iter().filter(|(name, _)| concerned(name));
+
+    let is_checked_peer = |name: &str| name != node && (leader == node || leader == name);
+    let others = responses.iter().filter(|(name, _)| is_checked_peer(name));
     let mut responding =
         others.filter_map(|(name, response)| Some((name, response.as_ref().ok()?)));
-    responding.find_map(|(name, status)| match (receives(own, name), receives(status, node)) {
-        (true, true) => None,
-        (false, _) => Some(format!("it has no connection from {name}")),
-        (true, false) => Some(format!("{name} has no connection from it")),
+    responding.find_map(|(name, status)| {
+        match (receives(node_status, name), receives(status, node)) {
+            (true, true) => None,
+            (false, _) => Some(format!("it has no connection from {name}")),
+            (true, false) => Some(format!("{name} has no connection from it")),
+        }
     })
 }
 

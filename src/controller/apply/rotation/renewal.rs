@@ -126,6 +126,8 @@ impl KeyManager<'_> {
         let unmerged = merge_error.map(|why| Missed { name: "trust bundle".to_owned(), why });
         let _exclusive = ClusterLock::of_installed(self.cluster, "keys renew", false)?;
         report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
+
+        // Sign the certificates of the nodes, the people and the operator.
         let now = SystemTime::now();
         let sign = |node: &NodeSpec, line: &str| {
             if is_scheduled {
@@ -147,7 +149,9 @@ impl KeyManager<'_> {
         // `take_missed` has removed the nodes' errors, so any error left is the operator's.
         let operator = certified.unsigned.take();
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
-        self.hand_out(issuer.keys(), wanted, &mut missed, on_step)?;
+
+        // Deliver the credentials to the Secrets and folders, the nodes, and the sidecars.
+        self.write_secrets_and_folders(issuer.keys(), wanted, &mut missed, on_step)?;
         on_step(&match issuer.keys() {
             keys if keys.needs_merge => "deliver the certificates to the nodes".to_owned(),
             keys => CaStep::Deliver(keys.trust_bundle().epoch).to_string(),
@@ -158,10 +162,10 @@ impl KeyManager<'_> {
         missed.extend(sidecars.missed.into_iter().map(|(name, why)| Missed { name, why }));
 
         // Keep only the first error for each name.
-        let mut names = BTreeSet::new();
-        missed.retain(|one| names.insert(one.name.clone()));
+        let mut missed_names = BTreeSet::new();
+        missed.retain(|it| missed_names.insert(it.name.clone()));
         let mut renewed = [certified.nodes, certified.people, sidecars.renewed].concat();
-        renewed.retain(|name| !names.contains(name));
+        renewed.retain(|name| !missed_names.contains(name));
         let next_due = if missed.is_empty() {
             let first = issuer.keys().first_due(&self.cluster.topology.nodes, &wanted.people())?;
             first.into_iter().chain(sidecars.next_due).min()
@@ -180,8 +184,8 @@ impl KeyManager<'_> {
     ) -> Result<Vec<String>, Failure> {
         let mut people = wanted.people();
         let unchecked =
-            sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |one, _| {
-                people.contains(one.key_name().as_str())
+            sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |sidecar, _| {
+                people.contains(sidecar.key_name().as_str())
             });
         // The certificates of sidecars (local proxies) are stored like those of people, so `people`
         // may include sidecars. Skip a sidecar if its current permissions could not be read from
@@ -221,7 +225,7 @@ impl KeyManager<'_> {
     /// Writes the newest credentials to the requested Secrets and folders. Skips the people and
     /// applications that are already in `missed`, because their renewal failed. If a write fails,
     /// adds the error to `missed`.
-    fn hand_out(
+    fn write_secrets_and_folders(
         &self,
         keys: &ClusterKeys,
         wanted: &RenewalRequest,
@@ -255,6 +259,7 @@ impl KeyManager<'_> {
         issuer.merge()?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
         on_step(&format!("renew the {role} certificates"))?;
+
         let now = SystemTime::now();
         let mut unchecked = sidecars::Unchecked::default();
         let mut certified = if role == CaRole::Operator {
@@ -282,6 +287,7 @@ impl KeyManager<'_> {
             certified
         };
         certified.end_with_operator(&issuer, on_step)?;
+
         let delivered = self.deliver(issuer.keys(), on_step)?;
         certified.must_be_complete()?;
         if !unchecked.failures.is_empty() {

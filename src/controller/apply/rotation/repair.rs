@@ -1,5 +1,6 @@
-//! Implements `keys repair`, which restores trust with only the root key and the hosts' sshd.
-//! [`keys::repair`](crate::keys::repair) decides what the repaired trust bundle contains.
+//! Implements `keys repair`, which gives all nodes a working trust bundle (the signed list of CAs
+//! and revocations) and matching certificates. It needs only the root key and SSH logins on the
+//! hosts. [`keys::repair`](crate::keys::repair) decides what the repaired bundle contains.
 //!
 //! All nodes change at once, because there may be no CA that they could trust in the meantime. An
 //! interrupted repair is finished by repeating it, and by restarting a node if the error says so.
@@ -126,6 +127,7 @@ impl KeyManager<'_> {
                 reset.push(node.name.clone());
             }
         }
+
         let counted = hosts.iter().filter(|(node, _)| !self.left_out.contains(&node.name)).count();
         must_be_minority(&ahead, counted)?;
         trust.take_over(&retired);
@@ -169,7 +171,8 @@ impl KeyManager<'_> {
         on_step(&CaStep::Certify.to_string())?;
         let mut certified = self.certify_outdated(&issuer)?;
         issuer.finish_repair(&signed)?;
-        // One host must not keep the repaired bundle from the others.
+
+        // Continue after a failed reset, so that the other hosts still get the repaired bundle.
         let mut missed = Vec::new();
         for name in &repair.reset {
             on_step(&reset_step(name))?;
@@ -181,6 +184,7 @@ impl KeyManager<'_> {
             // A host with an unknown root key got no certificates above.
             certified = self.certify_outdated(&issuer)?;
         }
+
         on_step(&CaStep::Deliver(repair.trust.epoch()).to_string())?;
         let (delivered, undelivered) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(undelivered.into_iter().map(|it| self.with_restart_hint(it)));

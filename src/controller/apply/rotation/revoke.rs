@@ -84,29 +84,32 @@ impl KeyManager<'_> {
         // earlier of two times: the nodes' time and this machine's time.
         let earliest = now.min(SystemTime::now());
         let cause = cause.into();
+
         // Validate the target before locking the hosts. Otherwise, a command with a mistyped name
         // and `take_over` would take the locks from another `paxos-ctl`, and then fail anyway.
-        let earlier = issuer.keys().signed_for(cause)?;
-        let (target, prints) = self.with_keys_of_name(issuer.keys(), target, on_step)?;
+        let already_signed = issuer.keys().signed_for(cause)?;
+        let (target, fingerprints) = self.with_keys_of_name(issuer.keys(), target, on_step)?;
         let target = &target;
         let is_person = issuer.keys().person_in(target)?.is_some();
         match issuer.keys().would_change_bundle(target, earliest) {
             // An earlier run has already signed a bundle with this revocation. The bundle only has
             // to be delivered, so the root key is not needed.
-            _ if earlier.is_some() => {}
+            _ if already_signed.is_some() => {}
             // Load the root key only if a new bundle may have to be signed.
             Ok(changes) if changes || is_person => issuer.prepare(Signing::Bundle)?,
             Ok(_) => {}
             Err(error) => return Err(refusal(error, target)),
         }
+
         let _exclusive =
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
         on_step("sign a bundle of the next epoch")?;
         issuer.merge()?;
-        let revoked = issuer.revoke_for(target, prints, cause, earliest);
+        let revoked = issuer.revoke_for(target, fingerprints, cause, earliest);
         let revoked = revoked.map_err(|error| refusal(error, target))?;
         report.catch_up.notes.iter().try_for_each(|note| on_step(note))?;
         let delivered = self.deliver(issuer.keys(), on_step);
+
         // The revocation may include the certificate that this operator uses, which must then be
         // reissued. Do that after the delivery, so that the revocation is not delayed.
         let replaces_key = issuer.keys().must_replace_key(OPERATOR, &issuer.plain_keys);

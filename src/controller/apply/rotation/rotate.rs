@@ -167,7 +167,8 @@ fn steps(role: CaRole, phase: Phase, goal: Goal, mut epoch: u64, nodes: &[String
         let (steps, after) = stage(role, phase, goal, epoch, nodes);
         all.extend(steps);
         // Each stage issues a new trust bundle, so the epoch (the bundle's version) increases.
-        (epoch, next) = (epoch.saturating_add(1), after);
+        epoch = epoch.saturating_add(1);
+        next = after;
     }
     all
 }
@@ -183,37 +184,37 @@ impl KeyManager<'_> {
         goal: Goal,
     ) -> Result<Vec<CaStep>, Failure> {
         let is_resumed = role.is_none();
-        // Plans one rotation, starting at `phase`.
-        let part = |role, phase| -> Result<_, Failure> {
+        let plan_from = |role, phase| -> Result<_, Failure> {
             let mut goal = goal;
             // End the plan at the pause if the rotation would pass it and lock users out. A resumed
             // rotation that has already paused does not pause again.
-            if let Some((last, pause)) = pause_of(role)
-                && [Phase::Settled, Phase::Learning, last].contains(&phase)
+            if let Some((pause_phase, pause_goal)) = pause_of(role)
+                && [Phase::Settled, Phase::Learning, pause_phase].contains(&phase)
                 && ![Goal::Learned, Goal::Undone].contains(&goal)
                 && !(is_resumed && keys.has_paused(role)?)
                 && !self.holders(keys, role)?.is_empty()
             {
-                goal = pause;
+                goal = pause_goal;
             }
             let nodes = self.drop_order(keys, phase);
             // `drop_order` queries the nodes to find the leader, which fails without an operator
             // certificate. In that case, list the nodes in inventory order.
-            let nodes = nodes.unwrap_or_else(|_query_failed| self.cluster.node_names());
+            let nodes = nodes.unwrap_or_else(|_| self.cluster.node_names());
             Ok(steps(role, phase, goal, keys.trust_bundle().epoch, &nodes))
         };
+
         let under_way = keys.rotating()?;
         if under_way.is_some_and(|under_way| is_refused(under_way, role, goal))
             || foreign_rotation.is_some()
         {
             return Ok(Vec::new());
         }
-        let mut all = under_way.map_or(Ok(Vec::new()), |(role, phase)| part(role, phase))?;
+        let mut all = under_way.map_or(Ok(Vec::new()), |(role, phase)| plan_from(role, phase))?;
         // A new rotation follows only if none is under way, or the last one is being rolled back.
         if let Some(role) = role
             && under_way.is_none_or(|(_, phase)| phase == Phase::DroppingNew)
         {
-            all.extend(part(role, Phase::Settled)?);
+            all.extend(plan_from(role, Phase::Settled)?);
         }
         Ok(all)
     }
@@ -288,6 +289,7 @@ impl KeyManager<'_> {
         if role == CaRole::Operator && (goal == Goal::Undone || is_returning) {
             sidecars::forget_deliveries(self.cluster, issuer.keys())?;
         }
+
         let mut people = Vec::new();
         let mut delivered = Vec::new();
         let mut holders = Holders::default();
@@ -299,12 +301,13 @@ impl KeyManager<'_> {
                 // `drop_order` logs in to the nodes with the operator's certificate, so renew the
                 // certificate if it has expired. An error can be ignored here, because the
                 // `Certify` step will report it.
-                let _unsigned = issuer.ensure_operator(SystemTime::now());
+                let _ = issuer.ensure_operator(SystemTime::now());
                 nodes = self.drop_order(issuer.keys(), phase)?;
             }
             let epoch = issuer.keys().trust_bundle().epoch;
             let (steps, next) = stage(role, phase, goal, epoch, &nodes);
             self.must_list_all_members()?;
+
             for step in &steps {
                 on_step(&step.to_string())?;
                 match step {
@@ -341,6 +344,7 @@ impl KeyManager<'_> {
                     CaStep::Settle(_) => issuer.settle(role)?,
                 }
             }
+
             if next.is_none() || !holders.is_empty() {
                 let is_paused = next.is_some();
                 let is_unfinished = is_paused || goal.is_reached(phase);

@@ -120,13 +120,16 @@ impl KeyManager<'_> {
         let mut line = self.installed_key(node)?;
         let mut key = parse_public(&record, &line)?;
         let old = issuer.keys().replaced(name)?;
-        // Generate a new key only if the node still uses the old key. Otherwise an earlier run has
-        // already made the node switch.
+
+        // Step 2. Generate a new key only if the node still uses the old key. Otherwise an earlier
+        // run has already made the node switch.
         if old.is_some_and(|old| old.key_data() == key.key_data()) {
             on_step(&format!("{name}: make another key on its host"))?;
             line = host.next_node_key(&paths, name)?;
             key = parse_public(&record, &line)?;
         }
+
+        // Step 3.
         on_step(&format!("{name}: certify its new key"))?;
         let now = SystemTime::now();
         issuer.ensure_node(name, node.id, &line, now)?;
@@ -135,6 +138,8 @@ impl KeyManager<'_> {
         }
         on_step(&format!("{name}: have it use its new key"))?;
         let reached = self.deliver_to(issuer.keys(), node, Some(&line), false)?;
+
+        // Step 4.
         let is_running = reached == DeliveryState::Active;
         if is_running {
             on_step(&format!("{name}: make new logins with it"))?;
@@ -147,6 +152,8 @@ impl KeyManager<'_> {
                 Failure::new(Code::Internal, message, hint)
             })?;
         }
+
+        // Step 5.
         on_step(&format!("{name}: keep its new key only"))?;
         host.settle_node_key(&paths)?;
         on_step(&format!("{name}: revoke its key before"))?;

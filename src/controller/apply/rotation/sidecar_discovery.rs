@@ -20,8 +20,9 @@ pub(super) fn discover(cluster: &Cluster, issuer: &Issuer, left_out: &[String]) 
     };
     // The caller reports unreadable records when it lists the installed sidecars.
     let mut unknown = Sidecar::all(cluster).unwrap_or_default();
-    unknown.retain(|it| {
-        it.wanted.is_some() && !is_known(it) && !left_out.iter().any(|name| name == it.name())
+    unknown.retain(|sidecar| {
+        let is_in_inventory = sidecar.wanted.is_some();
+        is_in_inventory && !is_known(sidecar) && !left_out.iter().any(|name| name == sidecar.name())
     });
     let states = in_parallel(&unknown, |it| it.execute(cluster, Some(keys), Task::Look(None)));
     let warning = |(mut sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {

@@ -58,7 +58,7 @@ fn certified(
     let mut all = Vec::new();
     for sidecar in installed {
         match sidecar.certificate(keys) {
-            Ok(Some(one)) if !is_revoked(keys, &one) => all.push((sidecar, one)),
+            Ok(Some(local)) if !is_revoked(keys, &local) => all.push((sidecar, local)),
             Ok(_) => {}
             Err(failure) => missed.push((sidecar.key_name(), failure)),
         }
@@ -90,6 +90,7 @@ pub(crate) fn renew(
         }
     }
     result.missed.extend(deliver(cluster, issuer, &[], on_step)?);
+
     // Finally, refresh every sidecar's copies of its TLS and password files.
     let all = certified(cluster, keys, &mut Vec::new());
     let copied = in_parallel(&all, |(sidecar, _)| refresh(cluster, keys, sidecar));
@@ -114,7 +115,7 @@ pub(crate) fn renew(
         };
         result.missed.extend(failure.map(|failure| (sidecar.key_name(), failure)));
     }
-    result.next_due = all.iter().filter_map(|(_, one)| time_with_left(one, RENEW_BEFORE)).min();
+    result.next_due = all.iter().filter_map(|(_, local)| time_with_left(local, RENEW_BEFORE)).min();
     Ok(result)
 }
 
@@ -195,15 +196,17 @@ fn current_permissions(
 ) -> Result<Option<Rights>, Failure> {
     let grant_of = |certificate: &Certificate| PersonGrant::of(certificate, &sidecar.paths.cluster);
     let Some(ours) = grant_of(local) else { return Ok(None) };
-    // If the host still has what this keys directory delivered, nobody else has changed it.
-    let on_host = certificate_in(installed).filter(|_| !is_as_delivered(sidecar, installed));
-    let on_host = on_host.filter(|it| !is_revoked(keys, it));
+    // Ignore the host's certificate if it is revoked, or if the host still has what this keys
+    // directory delivered, which means that nobody else has changed the permissions.
+    let on_host = certificate_in(installed)
+        .filter(|it| !is_as_delivered(sidecar, installed) && !is_revoked(keys, it));
     let Some((theirs, on_host)) = on_host.as_ref().and_then(grant_of).zip(on_host) else {
         return Ok(Some(ours.rights));
     };
     if ours.rights.covers(&theirs.rights) {
         return Ok(Some(theirs.rights));
     }
+
     // A key ID that this keys directory never issued shows that another copy issued it.
     let is_successor = sidecar.installed_successor(keys, installed).is_some()
         && on_host.public_key() == local.public_key()
@@ -327,6 +330,8 @@ pub(crate) fn deliver(
     if outdated.is_empty() {
         return Ok(missed);
     }
+
+    // Read each host's files, and decide what to send to it.
     let names: Vec<&str> = outdated.iter().map(Sidecar::name).collect();
     on_step(&format!("deliver the new credentials to the sidecars on {}", names.join(", ")))?;
     let states = in_parallel(&outdated, |sidecar| sidecar.read_installed(cluster, keys));
@@ -348,6 +353,7 @@ pub(crate) fn deliver(
             Err(failure) => missed.push((sidecar.key_name(), failure)),
         }
     }
+
     let results = in_parallel(&ready, |(sidecar, files)| {
         // Record the checksum of the files that are actually sent. If the certificate was withheld,
         // this differs from the checksum of the complete credentials, so the next run tries again.
@@ -356,8 +362,11 @@ pub(crate) fn deliver(
         sidecar.execute(cluster, Some(keys), task)?;
         Sidecar::clone(sidecar).save(cluster, keys, |record| record.delivered = delivered)
     });
-    let results = ready.iter().zip(results);
-    missed.extend(results.filter_map(|((one, _), result)| Some((one.key_name(), result.err()?))));
+    for ((sidecar, _), result) in ready.iter().zip(results) {
+        if let Err(failure) = result {
+            missed.push((sidecar.key_name(), failure));
+        }
+    }
     Ok(missed)
 }
 

@@ -50,14 +50,24 @@ pub(super) fn unfinished_runs(runs: &[Run], left: &Leftovers) -> Vec<Run> {
     // For each run, find the index of the run that first requested the same work. For a resumed
     // run, that is the original run. `begun` is sorted newest first, so a higher index means an
     // older request.
-    let ages: Vec<_> =
+    let request_ages: Vec<_> =
         begun.iter().map(|(_, work)| begun.iter().rposition(|(_, first)| first == work)).collect();
-    let unfinished = begun.iter().enumerate().filter(|(at, earlier)| {
-        let mut later_runs = begun[..*at].iter().zip(&ages);
-        !earlier.0.is_done()
-            && !later_runs.any(|(later, age)| supersedes(later, earlier, *age < ages[*at], left))
-    });
-    unfinished.map(|(_, (run, _))| (*run).clone()).collect()
+
+    let mut unfinished = Vec::new();
+    for (index, earlier) in begun.iter().enumerate() {
+        let run: &Run = earlier.0;
+        if run.is_done() {
+            continue;
+        }
+        let is_superseded = begun[..index].iter().zip(&request_ages).any(|(later, age)| {
+            let is_newer_request = *age < request_ages[index];
+            supersedes(later, earlier, is_newer_request, left)
+        });
+        if !is_superseded {
+            unfinished.push(run.clone());
+        }
+    }
+    unfinished
 }
 
 /// Returns whether the later run has done the remaining work of the earlier run, or will do that
@@ -85,11 +95,11 @@ fn supersedes(
         (Deploy(options), Deploy(later_options)) => {
             // A member that `earlier` was to remove is still a member, and `later` does not remove
             // it either.
-            let is_left = |name: &String| {
+            let is_still_to_remove = |name: &String| {
                 left.unlisted_members.contains(name) && !later_options.members.remove.contains(name)
             };
             (deploys_all || options.limit == later_options.limit)
-                && !options.members.remove.iter().any(is_left)
+                && !options.members.remove.iter().any(is_still_to_remove)
         }
         (
             RotateCa { .. } | UndoRotation { .. } | ResumeKeys(_),

@@ -58,13 +58,18 @@ fn grants(lists: &AccessLists, numbers: Option<&AccountIds>) -> Grants {
             .and_modify(|all| *all = format!("{all},{permissions}"))
             .or_insert(permissions);
     };
-    for one in lists.people.lines().filter_map(|line| ListedKey::parse(line).ok()?) {
-        grant(format!("person {} ({})", one.name, print(&one.key)), one.rights.to_string());
+    for person in lists.people.lines().filter_map(|line| ListedKey::parse(line).ok()?) {
+        grant(
+            format!("person {} ({})", person.name, print(&person.key)),
+            person.rights.to_string(),
+        );
     }
-    for one in lists.user_cas.lines().flat_map(CaPrincipal::parse_all).flatten() {
-        let who = format!("principal {} of CA {} ({})", one.principal, one.ca, print(&one.key));
-        grant(who, one.rights.to_string());
+    for entry in lists.user_cas.lines().flat_map(CaPrincipal::parse_all).flatten() {
+        let who =
+            format!("principal {} of CA {} ({})", entry.principal, entry.ca, print(&entry.key));
+        grant(who, entry.rights.to_string());
     }
+    // The lists hold numeric IDs. Show an account by its name, if `numbers` has that name.
     let names = BTreeMap::from_iter(numbers.into_iter().flatten().map(|(name, id)| (id, name)));
     for (who, permissions) in lists.accounts() {
         let who = match names.get(&who).copied().unwrap_or(&who) {
@@ -120,7 +125,6 @@ pub(super) fn of_node(
     if !has_names {
         let resolved =
             numbers.map(|numbers| resolve_accounts(&lists, &found.lists, node, numbers, faults));
-
         lists.accounts = resolved.unwrap_or_else(|| found.lists.accounts.clone());
     }
     (lists != found.lists).then(|| {
@@ -146,14 +150,18 @@ pub(crate) fn resolve_accounts(
     faults: &mut Vec<Failure>,
 ) -> String {
     let mut text = String::new();
-    let named = BTreeSet::from_iter(numbers.values());
-    let mut nameless = Vec::from_iter(installed.accounts().filter(|it| !named.contains(&it.0)));
+    let resolved_ids = BTreeSet::from_iter(numbers.values());
+    let mut unclaimed =
+        Vec::from_iter(installed.accounts().filter(|(id, _)| !resolved_ids.contains(id)));
     for (who, permissions) in lists.accounts() {
         if let Some(number) = numbers.get(&who) {
             text += &format!("{} {permissions}\n", number.to_text());
         } else if let Grantee::User(name) | Grantee::Group(name) = &who {
-            let kept = nameless
-                .extract_if(.., |it| it.0.with_name(name.clone()) == who && it.1 == permissions);
+            let kept = unclaimed.extract_if(.., |(id, installed_permissions)| {
+                // A user's name can match only a UID, and a group's name only a GID.
+                let is_same_kind = id.with_name(name.clone()) == who;
+                is_same_kind && *installed_permissions == permissions
+            });
             text.extend(kept.map(|(number, _)| format!("{} {permissions}\n", number.to_text())));
             let kind = if matches!(who, Grantee::User(_)) { "account" } else { "group" };
             let message = format!("{node}: its host has no {kind} {name:?}");

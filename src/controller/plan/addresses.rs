@@ -24,13 +24,14 @@ pub(super) fn add_address_steps(
         |step: &Step| matches!(step.action, Action::Install { .. } | Action::GiveGenesis);
     let has_moves = plan.steps.iter().any(is_move);
     let changes_members = plan.steps.iter().any(|step| step.action.changes_members());
+
     let mut send = Step::from(Action::SendAddresses);
     let mut restart = Step::from(Action::RestartToMove);
     for node in &topology.nodes {
         let Some(found) = facts.nodes.get(&node.name) else { continue };
-        let own_steps = || plan.steps.iter().filter(|step| step.nodes.contains(&node.name));
-        let is_there = (found.log || found.genesis_waiting) && found.occupant.is_none();
-        if !is_there && !own_steps().any(installs) {
+        let node_steps = || plan.steps.iter().filter(|step| step.nodes.contains(&node.name));
+        let is_installed = (found.log || found.genesis_waiting) && found.occupant.is_none();
+        if !is_installed && !node_steps().any(installs) {
             continue;
         }
         let is_selected = changes_members || only.is_none_or(|only| only.contains(&node.name));
@@ -38,10 +39,11 @@ pub(super) fn add_address_steps(
             send.nodes.push(node.name.clone());
         }
         let must_restart = found.restarts_to_move() || found.needs_restart();
-        if found.log && must_restart && own_steps().any(is_move) {
+        if found.log && must_restart && node_steps().any(is_move) {
             restart.nodes.push(node.name.clone());
         }
     }
+
     let is_later = |step: &Step| step.action.needs_links() || step.of_sidecar().is_some();
     let at = plan.steps.iter().position(is_later).unwrap_or(plan.steps.len());
     plan.steps.splice(at..at, [send, restart].into_iter().filter(|step| !step.nodes.is_empty()));

@@ -90,31 +90,33 @@ fn awaited<'a>(topology: &'a Topology, now: &Membership, usable: &[&str]) -> Opt
 }
 
 /// Returns the membership steps in execution order. `usable` lists the nodes that can be deployed
-/// to. Steps that add nodes or roles (`more`) come first, then those that only remove roles
-/// (`fewer`), then removals. Faulty nodes are demoted and removed before healthy ones. While a
-/// voter is missing (`is_short`), demotions of acceptors are postponed.
+/// to. Steps that add nodes or roles come first, then demotions, then removals. Faulty nodes are
+/// demoted and removed before healthy ones. While a voter is missing, demotions of acceptors are
+/// postponed.
 pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) -> Vec<Step> {
     let Some(now) = facts.members() else {
         return Vec::new();
     };
-    // While a node is waiting to join, no member is removed. `going` then has only the nodes that
-    // are no longer members, but may still have to be stopped or revoked.
-    let may_go = awaited(topology, &now, usable).is_none();
-    let going = facts.options.remove.iter();
-    let going: Vec<&String> = going.filter(|name| may_go || now.member(name).is_none()).collect();
+    // While a node is waiting to join, no member is removed. `departing` then has only the nodes
+    // that are no longer members, but may still have to be stopped or revoked.
+    let may_remove = awaited(topology, &now, usable).is_none();
+    let departing = facts.options.remove.iter();
+    let departing: Vec<&String> =
+        departing.filter(|name| may_remove || now.member(name).is_none()).collect();
     let nodes = topology.nodes.iter().filter(|node| usable.contains(&node.name.as_str()));
     let nodes: Vec<&NodeSpec> = nodes.collect();
-    let is_short = waits_for_voter(topology, &now, usable).is_some();
+    let lacks_voter = waits_for_voter(topology, &now, usable).is_some();
     // Start with the address changes that need no restart. As long as the membership lists an
     // outdated address for a node, all other membership changes treat that node as unavailable.
-    let is_there =
-        |node: &&NodeSpec| !facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
-    let (there, to_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
-        nodes.iter().copied().partition(is_there);
-    let mut more = moves(&there, facts, &now);
-    let mut fewer = Vec::new();
-    if !is_short {
-        fewer = demotions_out_of_reach(topology, facts, &now);
+    let restarts_to_move =
+        |node: &&NodeSpec| facts.nodes.get(&node.name).is_some_and(NodeFacts::restarts_to_move);
+    let (with_restart, without_restart): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
+        nodes.iter().copied().partition(restarts_to_move);
+    let mut steps = moves(&without_restart, facts, &now);
+
+    let mut demotions = Vec::new();
+    if !lacks_voter {
+        demotions = demotions_out_of_reach(topology, facts, &now);
     }
     for node in &nodes {
         let name = node.name.as_str();
@@ -122,7 +124,7 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         let found = facts.nodes.get(name).cloned().unwrap_or_default();
         let is_replaced = facts.options.replace.contains(&node.name);
         let member = now.member(name);
-        let mut step = |action| more.push(Step::of(action, name));
+        let mut step = |action| steps.push(Step::of(action, name));
         if member.is_none() {
             step(Action::AddMember);
         }
@@ -140,27 +142,28 @@ pub(crate) fn member_steps(topology: &Topology, facts: &Facts, usable: &[&str]) 
         }
         // The `SetRoles` step also waits until the node has caught up. A node that starts with an
         // empty log therefore gets this step even if its roles do not change.
-        let is_awaited = has == wanted && starts_empty && !votes_again;
-        let keeps_vote = is_short && has.acceptor && !wanted.acceptor;
-        if is_awaited || has.with(wanted) != has {
+        let must_catch_up = has == wanted && starts_empty && !votes_again;
+        let gains_roles = has.with(wanted) != has;
+        let keeps_vote = lacks_voter && has.acceptor && !wanted.acceptor;
+        if must_catch_up || gains_roles {
             step(Action::SetRoles(wanted));
         } else if has != wanted && !keeps_vote {
-            fewer.push(Step::of(Action::SetRoles(wanted), name));
+            demotions.push(Step::of(Action::SetRoles(wanted), name));
         }
     }
-    more.extend(moves(&to_restart, facts, &now));
+    steps.extend(moves(&with_restart, facts, &now));
     let is_healthy = |step: &Step| !step.nodes.iter().any(|name| facts.faulty.contains(name));
-    fewer.sort_by_key(is_healthy);
-    more.extend(fewer);
-    let leaving = going.iter().filter(|name| now.member(name).is_some());
+    demotions.sort_by_key(is_healthy);
+    steps.extend(demotions);
+    let leaving = departing.iter().filter(|name| now.member(name).is_some());
     let mut removals = Vec::from_iter(leaving.map(|name| Step::of(Action::RemoveMember, name)));
     removals.sort_by_key(is_healthy);
-    more.extend(removals);
+    steps.extend(removals);
     // Remove all departing nodes from the membership before stopping any of them. Stopping a node
     // requires responses from a quorum of the current members. The departing nodes may be
     // unreachable, so that check could fail while they are still members.
-    more.extend(retirements(&going, facts));
-    with_quorums(more, topology, &now)
+    steps.extend(retirements(&departing, facts));
+    with_quorums(steps, topology, &now)
 }
 
 /// Returns the steps that stop the removed nodes and revoke their keys. The revocations come last,
@@ -217,13 +220,13 @@ pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker
         return vec![Blocker::OnlyNewNodes(names.collect())];
     }
     // Whether an acceptor without a vote has a log, and is not being replaced.
-    let is_left = |name: &&String| {
+    let is_blocked = |name: &&String| {
         let found = facts.nodes.get(*name);
         topology.node(name).is_some_and(|node| node.acceptor)
             && found.is_some_and(|found| found.log)
             && !facts.options.replace.contains(name)
     };
-    facts.voteless.iter().filter(is_left).cloned().map(Blocker::NoVote).collect()
+    facts.voteless.iter().filter(is_blocked).cloned().map(Blocker::NoVote).collect()
 }
 
 /// Returns plan notes about substitute voters and about members missing from the inventory.
@@ -297,22 +300,23 @@ fn with_quorums(mut steps: Vec<Step>, topology: &Topology, now: &Membership) -> 
             _ => {}
         }
     }
+
     let majority =
         |acceptors: &BTreeSet<String>| (acceptors.len() / 2 + 1, acceptors.len() / 2 + 1);
     let mut sizes = (now.phase1, now.phase2);
-    let set = |(phase1, phase2): (usize, usize)| {
+    let set_quorums = |(phase1, phase2): (usize, usize)| {
         let size = |size: usize| u16::try_from(size).unwrap_or(u16::MAX);
         Step::from(Action::SetQuorums(size(phase1), size(phase2)))
     };
     if before != after {
         if sizes != majority(&before) {
-            steps.insert(0, set(majority(&before)));
+            steps.insert(0, set_quorums(majority(&before)));
         }
         sizes = majority(&after);
     }
     let wanted = wanted_sizes(topology, after.len(), sizes);
     if wanted != sizes {
-        steps.push(set(wanted));
+        steps.push(set_quorums(wanted));
     }
     steps
 }

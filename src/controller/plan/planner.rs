@@ -31,6 +31,7 @@ pub fn plan(desired: &Desired, facts: &Facts, only: Option<&BTreeSet<String>>) -
         access.extend(wanted.map(|wanted| (name.as_str(), wanted)));
         skipped.extend(faults.drain(..).map(|fault| Blocker::Skipped(Some(name.clone()), fault)));
     }
+
     let mut plan = with_access(&desired.topology, facts, &access);
     plan.blockers.extend(skipped);
     add_catch_up(facts, &mut plan);
@@ -83,17 +84,17 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     let facts = &with_new_certificates(topology, facts.clone());
     let topology = &*scaled(topology, facts);
     let mut plan = Plan { notes: topology.warnings.clone(), ..Plan::default() };
-    let nothing = NodeFacts::default();
-    // `usable` lists the nodes that can be deployed to. `logs` lists the nodes that have a
-    // write-ahead log or are running.
+
+    let no_facts = NodeFacts::default();
     let mut usable = Vec::new();
-    let mut logs = Vec::new();
+    // The nodes that have a write-ahead log or are running.
+    let mut with_log = Vec::new();
     let members = facts.members();
     plan.blockers.extend(facts.elsewhere.iter().cloned().map(Blocker::Elsewhere));
     for node in &topology.nodes {
-        let found = facts.nodes.get(&node.name).unwrap_or(&nothing);
+        let found = facts.nodes.get(&node.name).unwrap_or(&no_facts);
         if found.log || found.running.is_some() {
-            logs.push(node.name.clone());
+            with_log.push(node.name.clone());
         }
         if facts.elsewhere.iter().any(|elsewhere| elsewhere.concerns(&node.name)) {
             continue;
@@ -110,10 +111,11 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
         }
         plan.blockers.extend(host_blockers(node, found));
     }
+
     merge_lost_log_blockers(&mut plan.blockers, facts);
     match &facts.state {
-        None if logs.is_empty() => {}
-        None => plan.blockers.push(Blocker::FormedElsewhere(logs)),
+        None if with_log.is_empty() => {}
+        None => plan.blockers.push(Blocker::FormedElsewhere(with_log)),
         Some(_) if !facts.keys => plan.blockers.push(Blocker::KeysGone),
         Some(_) => plan.blockers.extend(member_blockers(topology, facts)),
     }
@@ -124,6 +126,7 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     if !changes.is_empty() {
         plan.blockers.extend(fixed_members(facts));
     }
+
     if plan.fatal_blocker().is_none() {
         let raise = if plan.blockers.is_empty() { first_raise(facts) } else { None };
         plan.steps = steps(&usable, facts, access);
@@ -164,13 +167,13 @@ struct Usable<'a> {
 
 /// Returns the steps for the cluster and these nodes, in order.
 fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) -> Vec<Step> {
-    // These closures return the names of the nodes that satisfy a condition. `those` considers all
+    // These closures return the names of the nodes that satisfy a condition. `select` considers all
     // usable nodes. `established` leaves out the nodes that start empty or restart at a new
     // address, because the membership steps start them.
     let names = |is_wanted: &dyn Fn(&Usable<'_>) -> bool| -> Vec<String> {
         usable.iter().filter(|node| is_wanted(node)).map(|node| node.name.to_owned()).collect()
     };
-    let those = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| names(&|n| wanted(n.name, n.found));
+    let select = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| names(&|n| wanted(n.name, n.found));
     let established = |wanted: &dyn Fn(&str, &NodeFacts) -> bool| {
         names(&|node| !node.starts_empty && !node.moves && wanted(node.name, node.found))
     };
@@ -181,12 +184,14 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
     let each = |action: Action, nodes: Vec<String>| {
         nodes.into_iter().map(move |node| Step { action: action.clone(), nodes: vec![node] })
     };
+
+    // Create the keys, and install the files.
     let mut steps = Vec::new();
     steps.extend(once(Action::CreateKeys, !facts.keys));
     let lacks_program = |_: &str, found: &NodeFacts| found.executable != FileState::Same;
-    steps.extend(together(Action::SendProgram, those(&lacks_program)));
+    steps.extend(together(Action::SendProgram, select(&lacks_program)));
     let lacks_keys = |_: &str, found: &NodeFacts| found.keys != FileState::Same;
-    steps.extend(together(Action::Certify, those(&lacks_keys)));
+    steps.extend(together(Action::Certify, select(&lacks_keys)));
     steps.extend(once(Action::IssueOperator, !facts.operator));
     steps.extend(once(Action::Form, facts.state.is_none()));
     for Usable { name, found, moves, .. } in usable {
@@ -197,16 +202,18 @@ fn steps(usable: &[Usable<'_>], facts: &Facts, access: &BTreeMap<&str, Access>) 
         steps.extend(is_due.then(|| Step::of(Action::Install { keys, settings }, name)));
     }
     // Consecutive nodes with the same change of access share one step.
-    let changing = those(&|name, _| access.contains_key(name));
-    for nodes in changing.chunk_by(|one, next| access[&**one] == access[&**next]) {
-        steps
-            .extend(together(Action::SetAccess(access[&*nodes[0]].clone().into()), nodes.to_vec()));
+    let changing = select(&|name, _| access.contains_key(name));
+    for nodes in changing.chunk_by(|node, next| access[node.as_str()] == access[next.as_str()]) {
+        let action = Action::SetAccess(access[nodes[0].as_str()].clone().into());
+        steps.extend(together(action, nodes.to_vec()));
     }
     let is_new = |name: &str, found: &NodeFacts| {
         let founder = facts.state.as_ref().and_then(|state| state.node(name));
         founder.is_none_or(|founder| founder.genesis == GenesisDelivery::Pending) && !found.log
     };
     steps.extend(each(Action::GiveGenesis, established(&is_new)));
+
+    // Make the nodes use the installed files.
     let stopped = established(&|_, found| found.running.is_none());
     let startable = established(&|_, found| found.running.is_none() && !found.is_waiting);
     steps.extend(each(Action::Start, startable));

@@ -32,11 +32,13 @@ pub fn rehearse(topology: &Topology, facts: &Facts, force: bool, plan: &mut Plan
     let voteless = facts.voteless.iter().cloned().collect();
     let mut model =
         SimulatedCluster { down: down(facts, plan), voteless, members, leader, last_removed };
+
     let mut checked = plan.steps.iter().filter(|step| !force || step.action != Action::Restart);
     let unlisted = if force { None } else { unlisted(topology, facts, &model.members, plan) };
     let refusal = unlisted
         .or_else(|| unresolved(topology, facts, plan))
         .or_else(|| checked.try_for_each(|step| model.apply(topology, step)).err());
+
     let is_address_gone =
         |step: &Step| matches!(step.action, Action::RemoveMember | Action::Move(_));
     if let Some(failure) = refusal {
@@ -57,10 +59,10 @@ fn down(facts: &Facts, plan: &Plan) -> BTreeSet<String> {
         let starts = |step: &&Step| matches!(step.action, Action::Start | Action::Wait);
         plan.steps.iter().filter(starts).any(|step| step.nodes.contains(name))
     };
-    let is_down = |name: &String| match facts.nodes.get(name).filter(|it| it.unreachable.is_none())
-    {
-        Some(found) => found.running.is_none() && !is_started(name),
-        None => facts.down.contains(name),
+    let is_down = |name: &String| match facts.nodes.get(name) {
+        Some(found) if found.unreachable.is_none() => found.running.is_none() && !is_started(name),
+        // The host was not inspected, so rely on the leader's report.
+        _ => facts.down.contains(name),
     };
     let members = facts.members().into_iter().flat_map(|now| now.members);
     members.map(|member| member.name).filter(is_down).collect()
@@ -154,7 +156,8 @@ impl SimulatedCluster {
             Action::SetRoles(roles) => self.members.set_roles(&name, *roles),
             Action::RemoveMember => self.members.set_roles(&name, RoleSet::default()),
             Action::SetQuorums(phase1, phase2) => {
-                (self.members.phase1, self.members.phase2) = ((*phase1).into(), (*phase2).into());
+                self.members.phase1 = (*phase1).into();
+                self.members.phase2 = (*phase2).into();
             }
             _ => return Ok(()),
         }

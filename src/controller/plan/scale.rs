@@ -51,7 +51,8 @@ pub(crate) fn scaled<'i>(topology: &'i Topology, facts: &Facts) -> Cow<'i, Topol
     let voting = choose(topology, facts, &now, usize::from(voters));
     let mut scaled = topology.clone();
     for node in scaled.nodes.iter_mut().filter(|node| !voting.contains(&node.name)) {
-        (node.proposer, node.acceptor) = (None, false);
+        node.proposer = None;
+        node.acceptor = false;
     }
     scaled.quorums = quorums(voting.len(), topology);
     let voters = voting.len();
@@ -88,27 +89,29 @@ fn quorums(voters: usize, topology: &Topology) -> QuorumSystem {
 fn choose(topology: &Topology, facts: &Facts, now: &Membership, voters: usize) -> Vec<String> {
     let acceptors = now.having("acceptor");
     let votes = |node: &&NodeSpec| acceptors.contains(&node.name.as_str());
-    let is_elsewhere = |name: &&&str| {
+    let is_unlisted = |name: &&&str| {
         topology.node(name).is_none() && !facts.options.remove.iter().any(|gone| gone == **name)
     };
-    let elsewhere = acceptors.iter().filter(is_elsewhere).count();
-    let wanted = voters.saturating_sub(elsewhere).max(1);
-    let (mut chosen, mut left): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
+    let unlisted = acceptors.iter().filter(is_unlisted).count();
+    let wanted = voters.saturating_sub(unlisted).max(1);
+
+    let (mut chosen, mut candidates): (Vec<&NodeSpec>, Vec<&NodeSpec>) =
         topology.nodes.iter().partition(votes);
     // When scaling down, choose again from among the current voters.
     if chosen.len() > wanted {
-        left = std::mem::take(&mut chosen);
+        candidates = std::mem::take(&mut chosen);
     }
     let is_down =
         |node: &NodeSpec| facts.nodes.get(&node.name).is_some_and(|found| found.running.is_none());
-    while chosen.len() < wanted && !left.is_empty() {
+    while chosen.len() < wanted && !candidates.is_empty() {
         let rank = |node: &NodeSpec| {
-            let neighbours = chosen.iter().filter(|other| other.zone == node.zone).count();
+            let voters_in_zone = chosen.iter().filter(|other| other.zone == node.zone).count();
             let is_faulty = facts.faulty.contains(&node.name);
-            (is_down(node), is_faulty, neighbours, facts.leader.as_ref() != Some(&node.name))
+            let is_follower = facts.leader.as_ref() != Some(&node.name);
+            (is_down(node), is_faulty, voters_in_zone, is_follower)
         };
-        let best = (0..left.len()).min_by_key(|at| rank(left[*at])).unwrap_or_default();
-        chosen.push(left.remove(best));
+        let best = (0..candidates.len()).min_by_key(|at| rank(candidates[*at])).unwrap_or_default();
+        chosen.push(candidates.remove(best));
     }
     chosen.into_iter().map(|node| node.name.clone()).collect()
 }

@@ -23,27 +23,29 @@ use std::collections::BTreeMap;
 /// Adds the steps that deploy the sidecars in `specs`, and the steps that remove all other
 /// sidecars.
 pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan) {
-    let unknown = facts.sidecars.iter().filter_map(|one| one.as_ref().err().cloned());
+    let unknown = facts.sidecars.iter().filter_map(|observed| observed.as_ref().err().cloned());
     plan.blockers.extend(unknown.map(|failure| Blocker::Skipped(None, failure)));
     let specs = BTreeMap::from_iter(specs.iter().map(|spec| (&*spec.host.name, spec)));
-    let all = facts.sidecars.iter().flatten().map(|one| (one, specs.get(one.sidecar.name())));
+    let all = facts.sidecars.iter().flatten().map(|it| (it, specs.get(it.sidecar.name())));
     // Plan removals first, because a new sidecar may reuse a removed sidecar's port or directory.
-    all.clone().filter(|(_, spec)| spec.is_none()).for_each(|(one, _)| remove(one, plan));
+    for (observed, _) in all.clone().filter(|(_, spec)| spec.is_none()) {
+        remove(observed, plan);
+    }
     plan.notes.extend(facts.unknown_sidecars.iter().cloned());
-    for (one, spec) in all {
+    for (observed, spec) in all {
         let first_step = plan.steps.len();
-        if let Some(Err(mut failure)) = spec.map(|spec| deploy(one, spec, facts, plan)) {
+        if let Some(Err(mut failure)) = spec.map(|spec| deploy(observed, spec, facts, plan)) {
             // If the error prevents a reduction of the sidecar's permissions, report that its old
             // certificates are still valid.
             let mut added = plan.steps.iter().skip(first_step).filter_map(Step::of_sidecar);
             let revokes = added.any(|(_, action)| *action == SidecarAction::RevokeOld);
-            if one.is_narrowed && !one.has_lost_access && !revokes {
-                failure = one.sidecar.not_narrowed(failure);
+            if observed.is_narrowed && !observed.has_lost_access && !revokes {
+                failure = observed.sidecar.not_narrowed(failure);
             }
             plan.blockers.push(Blocker::Skipped(None, failure));
         }
         if spec.is_some() {
-            warn_about_cas(one, plan);
+            warn_about_cas(observed, plan);
         }
     }
 }
@@ -54,36 +56,39 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
 /// If the restriction excludes all clients, every plan shows the warning. Otherwise the warning is
 /// shown only when the sidecar's binary or setup changes. That case arises from X.509 path length
 /// constraints, which are common and only exclude clients with long certificate chains.
-fn warn_about_cas(one: &SidecarFacts, plan: &mut Plan) {
-    let Ok(found) = &one.found else { return };
-    let wanted = one.program.1.as_ref().ok().map(|program| &program.sum);
+fn warn_about_cas(observed: &SidecarFacts, plan: &mut Plan) {
+    let Ok(found) = &observed.found else { return };
+    let wanted = observed.program.1.as_ref().ok().map(|program| &program.sum);
     let changes =
-        !found.is_current || (found.program.as_ref() != wanted && one.kept_binary.is_none());
+        !found.is_current || (found.program.as_ref() != wanted && observed.kept_binary.is_none());
     for warning in found.ca_warnings.iter().filter(|it| it.refuses_all || changes) {
-        plan.notes.push(format!("sidecar {}: warning: {}", one.sidecar.name(), warning.message));
+        let name = observed.sidecar.name();
+        plan.notes.push(format!("sidecar {}: warning: {}", name, warning.message));
     }
 }
 
-fn step(one: &SidecarFacts, action: SidecarAction, changes: Vec<Change>) -> Step {
-    Step::of(Action::Sidecar(one.sidecar.clone().into(), action, changes), one.sidecar.name())
+fn step(observed: &SidecarFacts, action: SidecarAction, changes: Vec<Change>) -> Step {
+    let sidecar = &observed.sidecar;
+    Step::of(Action::Sidecar(sidecar.clone().into(), action, changes), sidecar.name())
 }
 
 /// Returns the change, if any, to the permissions in the sidecar's certificate.
-fn permission_changes(one: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
+fn permission_changes(observed: &SidecarFacts, rights: Option<&Rights>) -> Vec<Change> {
     // Take the current permissions from the certificate on the host, if possible. Our keys
     // directory may be outdated, because another copy of the directory may have issued that
     // certificate.
-    let installed = one.found.as_ref().ok().and_then(|found| one.sidecar.rights_in(&found.files));
-    let current = installed.as_ref().or(one.rights.as_ref());
+    let installed =
+        observed.found.as_ref().ok().and_then(|found| observed.sidecar.rights_in(&found.files));
+    let current = installed.as_ref().or(observed.rights.as_ref());
     let [before, after] = [current, rights].map(|it| it.map(Rights::to_string));
-    let who = format!("sidecar {}", one.sidecar.name());
+    let who = format!("sidecar {}", observed.sidecar.name());
     Vec::from_iter((before != after).then_some(Change { who, before, after }))
 }
 
 /// Returns the error for a problem that only removing and reinstalling the sidecar can fix.
-fn must_be_reinstalled(one: &SidecarFacts, why: &str) -> Failure {
-    let name = one.sidecar.name();
-    let copy = match one.sidecar.record {
+fn must_be_reinstalled(observed: &SidecarFacts, why: &str) -> Failure {
+    let name = observed.sidecar.name();
+    let copy = match observed.sidecar.record {
         Some(_) => "",
         None => "with the copy of the keys directory that installed it, ",
     };
@@ -96,49 +101,52 @@ fn must_be_reinstalled(one: &SidecarFacts, why: &str) -> Failure {
 
 /// Adds the steps that bring one sidecar up to date. Some steps may be added despite an error.
 fn deploy(
-    one: &SidecarFacts,
+    observed: &SidecarFacts,
     spec: &SidecarSpec,
     facts: &Facts,
     plan: &mut Plan,
 ) -> Result<(), Failure> {
-    let name = one.sidecar.name();
-    let paths = &one.sidecar.paths;
-    let refused = |why: &str| Err(must_be_reinstalled(one, why));
+    let name = observed.sidecar.name();
+    let paths = &observed.sidecar.paths;
+    let refused = |why: &str| Err(must_be_reinstalled(observed, why));
     if spec.host.directory != paths.directory {
         let directory = paths.settings_directory();
         return refused(&format!("cannot move it from {} to a new directory", directory.display()));
     }
-    let found = one.found.clone()?;
-    if one.has_lost_access {
+    let found = observed.found.clone()?;
+    if observed.has_lost_access {
         return refused("its certificate is revoked");
     }
     let setup = setup(paths, spec);
     let rights = &spec.rights;
+
     // After an error such as an invalid TLS file, the sidecar is not restarted. The error is only
     // returned at the end, so that the plan still revokes the access of users who were removed from
     // the inventory.
     let mut fault = found.fault(name);
-    let is_outdated = fault.is_none() && needs_program(one, found.program.as_ref())?;
+    let is_outdated = fault.is_none() && needs_program(observed, found.program.as_ref())?;
     if is_outdated {
-        fault = nodes_must_be_ready(one, facts).err();
+        fault = nodes_must_be_ready(observed, facts).err();
     }
     let sends = is_outdated && fault.is_none();
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
     // If an error prevents the restart, do not add permissions to the sidecar's certificate. The
     // sidecar keeps its old settings, so clients that the new settings exclude would get those
     // permissions too. Removing permissions is always allowed.
-    let may_change = fault.is_none() || one.rights.iter().all(|old| old.covers(&spec.rights));
-    let differs = one.is_narrowed || one.rights.as_ref() != Some(&spec.rights);
-    let certifies = may_change && (!one.is_certified || differs);
+    let may_change = fault.is_none() || observed.rights.iter().all(|old| old.covers(&spec.rights));
+    let differs = observed.is_narrowed || observed.rights.as_ref() != Some(&spec.rights);
+    let certifies = may_change && (!observed.is_certified || differs);
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);
-    let installs = certifies || !one.has_files || refuses_keys;
+    let installs = certifies || !observed.has_files || refuses_keys;
+
     // The plan shows each change of access at the step that makes it: `at_install` when the
     // certificate is installed, `at_once` when the existing etcd users are updated without a
     // restart, and `at_start` when the sidecar starts with its new settings.
-    let at_install = if certifies { vec![] } else { permission_changes(one, one.rights.as_ref()) };
+    let at_install =
+        if certifies { vec![] } else { permission_changes(observed, observed.rights.as_ref()) };
     let settings = found.settings.as_deref().unwrap_or_default();
     let installed = |users| grants(settings, found.group(), users);
-    let users = remaining(&found.users, &setup.users);
+    let users = remaining_users(&found.users, &setup.users);
     let at_once = changes(&installed(&found.users), &installed(&users));
     let wanted = grants(&setup.settings, setup.group.as_deref(), &setup.users);
     let mut at_start = changes(&installed(&users), &wanted);
@@ -147,20 +155,28 @@ fn deploy(
         at_start.clear();
     }
     if starts && found.changes_group(&setup) {
-        plan.notes.extend(token_note(one, settings));
+        plan.notes.extend(token_note(observed, settings));
     }
+
     let mut add = |is_due: bool, action, changes| {
-        plan.steps.extend(is_due.then(|| step(one, action, changes)))
+        plan.steps.extend(is_due.then(|| step(observed, action, changes)))
     };
     add(!at_once.is_empty(), SidecarAction::SetUsers(users.unwrap_or_default()), at_once);
-    add(sends, SidecarAction::SendProgram(one.program.0.clone()), vec![]);
-    add(certifies, SidecarAction::Certify(rights.clone()), permission_changes(one, Some(rights)));
+    add(sends, SidecarAction::SendProgram(observed.program.0.clone()), vec![]);
+    add(
+        certifies,
+        SidecarAction::Certify(rights.clone()),
+        permission_changes(observed, Some(rights)),
+    );
     add(installs, SidecarAction::Install { reload: !starts }, at_install);
     add(starts, SidecarAction::Start { setup, runs: found.pid.is_some() }, at_start);
-    add(certifies && one.is_narrowed, SidecarAction::RevokeOld, vec![]);
+    add(certifies && observed.is_narrowed, SidecarAction::RevokeOld, vec![]);
 
     let trouble = found.report.map_or(Some("it does not respond".to_owned()), |it| it.trouble);
-    if let Some(why) = trouble.filter(|_| !starts && !installs) {
+    if let Some(why) = trouble
+        && !starts
+        && !installs
+    {
         plan.notes.push(format!("sidecar {name} is running, but serves no requests: {why}"));
     }
     fault.map_or(Ok(()), Err)
@@ -177,10 +193,10 @@ fn changed_trust_files(found: &SidecarState) -> impl Iterator<Item = Change> {
 
 /// Returns a note that tells the operator whether changing the sidecar's Unix group replaces its
 /// access token. Returns `None` if the installed `settings` use no token.
-fn token_note(one: &SidecarFacts, settings: &str) -> Option<String> {
-    let name = one.sidecar.name();
+fn token_note(observed: &SidecarFacts, settings: &str) -> Option<String> {
+    let name = observed.sidecar.name();
     let file = PortSettings::parse(settings).token_file?;
-    let is_replaced = one.sidecar.paths.file(TOKEN).to_str() == Some(&file);
+    let is_replaced = observed.sidecar.paths.file(TOKEN).to_str() == Some(&file);
     Some(if is_replaced {
         format!(
             "sidecar {name} gets a new token because its group changes. The old token stops \
@@ -201,7 +217,7 @@ fn parse(users: &Option<String>) -> BTreeMap<String, Map<String, Value>> {
 /// Returns the `installed` list of etcd users, reduced to the users that are also in the
 /// inventory's list, `wanted`. Each user gets the permissions from the inventory, but keeps the
 /// installed password.
-fn remaining(installed: &Option<String>, wanted: &Option<String>) -> Option<String> {
+fn remaining_users(installed: &Option<String>, wanted: &Option<String>) -> Option<String> {
     let mut users = parse(installed);
     let wanted = parse(&wanted.clone().or(installed.clone()));
     users.retain(|name, _| wanted.contains_key(name));
@@ -216,7 +232,8 @@ fn grants(settings: &str, group: Option<&str>, users: &Option<String>) -> Grants
     let settings = PortSettings::parse(settings);
     let plain_ports = settings.plain_ports();
     let proof = if settings.token_file.is_some() { " with the token" } else { "" };
-    let port = settings.etcd_listen.filter(|_| users.is_none());
+    // With a list of users, access is shown per user instead of per port.
+    let port = if users.is_none() { settings.etcd_listen } else { None };
     let all = [
         (port.map(|at| format!("clients at {at}{proof}")), "the sidecar's rights"),
         (group.map(|group| format!("group {group}")), "the sidecar's rights"),
@@ -234,25 +251,25 @@ fn grants(settings: &str, group: Option<&str>, users: &Option<String>) -> Grants
 
 /// Returns whether the binary must be uploaded. `sum` is the checksum of the installed binary, if
 /// there is one.
-fn needs_program(one: &SidecarFacts, sum: Option<&String>) -> Result<bool, Failure> {
-    let program = one.program.1.clone()?;
+fn needs_program(observed: &SidecarFacts, sum: Option<&String>) -> Result<bool, Failure> {
+    let program = observed.program.1.clone()?;
     if let Some(why) = why_too_old(&program.version) {
-        let message = format!("sidecar {}: its binary {why}", one.sidecar.name());
+        let message = format!("sidecar {}: its binary {why}", observed.sidecar.name());
         return Err(Failure::new(Code::BadSettings, message, "set paxos_binary to a newer binary"));
     }
-    Ok(sum != Some(&program.sum) && one.kept_binary.is_none())
+    Ok(sum != Some(&program.sum) && observed.kept_binary.is_none())
 }
 
 /// Fails if the sidecar's binary is newer than the nodes' binaries, and needs a cluster version
 /// that the cluster will not reach. Nodes that are as new as the sidecar raise the version by
 /// themselves.
-fn nodes_must_be_ready(one: &SidecarFacts, facts: &Facts) -> Result<(), Failure> {
+fn nodes_must_be_ready(observed: &SidecarFacts, facts: &Facts) -> Result<(), Failure> {
     let Some(version) = facts.version else { return Ok(()) };
-    let is_newer = one.program.1.clone()?.cluster_versions.1 > first_version(facts);
+    let is_newer = observed.program.1.clone()?.cluster_versions.1 > first_version(facts);
     if version >= SERVING_VERSION || !is_newer || first_raise(facts).is_some() {
         return Ok(());
     }
-    let name = one.sidecar.name();
+    let name = observed.sidecar.name();
     let message = format!("sidecar {name} needs cluster version {SERVING_VERSION}, not {version}");
     let hint = "upgrade the nodes first, or give the sidecar's host their paxos_binary";
     Err(Failure::new(Code::BadSettings, message, hint))
@@ -260,20 +277,21 @@ fn nodes_must_be_ready(one: &SidecarFacts, facts: &Facts) -> Result<(), Failure>
 
 /// Plans a sidecar's removal. If its host is unreachable, its certificates are still revoked now,
 /// and a later deployment deletes its files.
-fn remove(one: &SidecarFacts, plan: &mut Plan) {
-    match &one.found {
+fn remove(observed: &SidecarFacts, plan: &mut Plan) {
+    match &observed.found {
         Ok(found) => {
             let settings = found.settings.as_deref().unwrap_or_default();
             let before = grants(settings, found.group(), &found.users);
-            plan.steps.push(step(one, SidecarAction::Remove, changes(&before, &Grants::new())));
+            let withdrawn = changes(&before, &Grants::new());
+            plan.steps.push(step(observed, SidecarAction::Remove, withdrawn));
         }
         Err(Failure { message, .. }) => plan.notes.push(format!(
             "{message}; a later deploy removes it. If the host is gone for good, delete {} once \
              its certificates are revoked",
-            one.record.display()
+            observed.record.display()
         )),
     }
-    if one.needs_revocation {
-        plan.steps.push(step(one, SidecarAction::Revoke, permission_changes(one, None)));
+    if observed.needs_revocation {
+        plan.steps.push(step(observed, SidecarAction::Revoke, permission_changes(observed, None)));
     }
 }

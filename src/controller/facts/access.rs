@@ -55,6 +55,9 @@ pub(crate) fn look_up(
     if named.is_empty() && numbered.is_empty() {
         return Ok(Some(numbers));
     }
+
+    // The host treats a file name that starts with `NAME_OF` or `NUMBER_OF` as a lookup.
+    //
     // A binary that does not support lookups responds as if the account did not exist. To detect
     // such a binary, also look up UID 0, which exists on every host. In the code below,
     // `Grantee::All` stands for this lookup of UID 0.
@@ -66,6 +69,7 @@ pub(crate) fn look_up(
         Grantee::User(name) => format!("{query}passwd/{name}"),
         Grantee::All => format!("{query}passwd/0"),
     }));
+
     let results = host.find(paths, &Wanted { executable: None, files: &files })?.files;
     for ((query, who), result) in queries.zip(results) {
         let Some(result) = result.and_then(|it| String::from_utf8(it).ok()) else { continue };

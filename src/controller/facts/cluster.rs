@@ -161,26 +161,27 @@ impl Cluster {
         // `Contact::of` is slow the first time it is called for an outbound-only node
         // (`dials_out`), because it logs in to the host to test SSH port forwarding. It caches the
         // result, so make those first calls in parallel.
-        let marked = Vec::from_iter(self.topology.nodes.iter().filter(|node| node.dials_out()));
-        in_parallel(&marked, |node| Contact::of(node));
+        let outbound_only =
+            Vec::from_iter(self.topology.nodes.iter().filter(|node| node.dials_out()));
+        in_parallel(&outbound_only, |node| Contact::of(node));
         let mut contacts: Vec<Contact> = self.topology.nodes.iter().map(Contact::of).collect();
         let state = self.state().ok().flatten();
         for member in state.into_iter().flat_map(|state| state.known().members) {
             let Some(node) = self.topology.node(&member.name) else { continue };
-            let before = Contact::at(&member.name, &member.address);
+            let old_contact = Contact::at(&member.name, &member.address);
             let proxy = Contact::of(node).proxy;
-            if let Some(before) = before
+            if let Some(old_contact) = old_contact
                 && node.address() != member.address
-                && self.is_on(node)
+                && self.is_installed_on_host(node)
             {
-                contacts.push(Contact { proxy, ..before });
+                contacts.push(Contact { proxy, ..old_contact });
             }
         }
         contacts
     }
 
     /// Returns whether the node's host is known to hold a node of this cluster.
-    fn is_on(&self, node: &NodeSpec) -> bool {
+    fn is_installed_on_host(&self, node: &NodeSpec) -> bool {
         let (Ok(keys), Ok(found)) = (self.existing_keys(), self.inspect_trust(node)) else {
             return false;
         };

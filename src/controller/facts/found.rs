@@ -229,8 +229,8 @@ impl Facts {
             founder.is_some_and(|founder| founder.genesis == GenesisDelivery::Pending);
         // An initial member creates its log from the genesis file, so having that file is enough. A
         // node that joined later must already have a log.
-        let joined = self.state.is_some() && founder.is_none();
-        let has_log = found.log || (found.genesis_waiting && !joined);
+        let joined_later = self.state.is_some() && founder.is_none();
+        let has_log = found.log || (found.genesis_waiting && !joined_later);
         members.member(node).is_none() || !(has_log || awaits_genesis)
     }
 
@@ -245,8 +245,10 @@ impl Facts {
         let founder = self.state.as_ref().and_then(|state| state.node(node));
         // Only initial members have a record of their first start. Assume that a later member has
         // had a log if it is an acceptor or is running.
-        let joined = member.has("acceptor") || found.running.is_some();
-        let had_log = founder.map_or(joined, |founder| founder.genesis == GenesisDelivery::Given);
+        let had_log = match founder {
+            Some(founder) => founder.genesis == GenesisDelivery::Given,
+            None => member.has("acceptor") || found.running.is_some(),
+        };
         had_log && !found.log && !found.genesis_waiting
     }
 }

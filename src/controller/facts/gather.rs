@@ -53,6 +53,7 @@ pub fn gather(
     let mut facts = of_nodes(cluster, options)?;
     let nodes = &cluster.topology.nodes;
     let members = facts.members();
+
     // For each reachable node, look up its Unix accounts, and check that its address resolves.
     let results = in_parallel(nodes, |node| {
         let found = &facts.nodes[&node.name];
@@ -71,9 +72,10 @@ pub fn gather(
             .or_else(|why| if named.is_empty() { Ok(Some([].into())) } else { Err(why.into()) });
         (numbers.transpose(), unresolved)
     });
-    for (node, results) in nodes.iter().zip(results) {
+    for (node, (accounts, dns_error)) in nodes.iter().zip(results) {
         let found = facts.nodes.entry(node.name.clone()).or_default();
-        (found.accounts, found.unresolved) = results;
+        found.accounts = accounts;
+        found.unresolved = dns_error;
     }
     for node in nodes.iter().filter(|node| node.dials_out()) {
         let found = facts.nodes.entry(node.name.clone()).or_default();
@@ -94,6 +96,7 @@ pub fn gather(
             facts.newest_version = facts.newest_version.min(Some(installed.cluster_versions.1));
         }
     }
+
     let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
     facts.unknown_sidecars = warn_about_unknown(cluster, &facts.access);
     facts.sidecars = inspect(cluster, keys, &desired.sidecars, limit);
@@ -160,6 +163,7 @@ fn with_bundles_from_log(
         // reach.
         SshTarget::check_all(&cluster.keys_dir, &cluster.ssh_targets())?;
     }
+
     let results = inspect_hosts(cluster, facts.state.as_ref());
     let seen = cluster.topology.nodes.iter().zip(&results);
     let seen: Vec<(&NodeSpec, &HostState)> =
@@ -180,12 +184,10 @@ fn with_bundles_from_log(
             Ok(found) => of_node(cluster, keys.as_ref(), facts.state.as_ref(), node, &found)?,
             Err(error) if node.connection != Connection::Local => {
                 let why = format!("cannot {}: {}", error.what, error.reason);
-                let out_of_reach = Some((why, error.hint));
-                NodeFacts { unreachable: out_of_reach, ..NodeFacts::default() }
+                NodeFacts { unreachable: Some((why, error.hint)), ..NodeFacts::default() }
             }
             Err(error) => return Err(Failure::from(error)),
         };
-
         facts.nodes.insert(node.name.clone(), found);
     }
     if let Some(keys) = keys
@@ -248,28 +250,29 @@ fn of_node(
     let settings = settings(cluster, state, node)?;
     must_be_accepted(node, &settings)?;
     check_http_port(node, &cluster.topology.nodes)?;
-    let mut of_node = with_keys(keys, node, found)?;
+
+    let mut facts = with_keys(keys, node, found)?;
     // The last of the files is the installed settings file.
-    let there = found.files.last().and_then(Option::as_deref);
-    of_node.occupant = SettingsOwner::other_than(&node.name, there);
-    of_node.installed_settings = there.map(|it| String::from_utf8_lossy(it).into());
-    of_node.settings = compare(found.files.last(), &settings);
-    if of_node.restarts_to_move() {
-        of_node.missing_addresses = cluster.host.missing_addresses(&NodePaths::of(node))?;
+    let installed = found.files.last().and_then(Option::as_deref);
+    facts.occupant = SettingsOwner::other_than(&node.name, installed);
+    facts.installed_settings = installed.map(|it| String::from_utf8_lossy(it).into());
+    facts.settings = compare(found.files.last(), &settings);
+    if facts.restarts_to_move() {
+        facts.missing_addresses = cluster.host.missing_addresses(&NodePaths::of(node))?;
     }
-    of_node.settings_reload =
-        of_node.settings == FileState::Differs && can_reload_to(found, &settings);
-    leave_to_kubernetes(node, &mut of_node);
-    Ok(NodeFacts { settings_text: settings, lists: AccessLists::of(found), ..of_node })
+    facts.settings_reload = facts.settings == FileState::Differs && can_reload_to(found, &settings);
+    leave_to_kubernetes(node, &mut facts);
+    Ok(NodeFacts { settings_text: settings, lists: AccessLists::of(found), ..facts })
 }
 
 /// Marks a pod's binary and settings as up to date. Kubernetes provides both, and restarts the pod
 /// when the image changes.
-fn leave_to_kubernetes(node: &NodeSpec, of_node: &mut NodeFacts) {
+fn leave_to_kubernetes(node: &NodeSpec, facts: &mut NodeFacts) {
     if node.layout == Layout::Image {
-        (of_node.executable, of_node.settings) = (FileState::Same, FileState::Same);
-        of_node.settings_outdated = false;
-        of_node.installed_settings = None;
+        facts.executable = FileState::Same;
+        facts.settings = FileState::Same;
+        facts.settings_outdated = false;
+        facts.installed_settings = None;
     }
 }
 
@@ -416,6 +419,7 @@ fn query_running_nodes(
     running.retain(|node| facts.nodes.get(&node.name).is_some_and(|n| n.running.is_some()));
     let responses = node_client.query_all(&running, QUERY_TIMEOUT);
     must_be_supported(responses.values().flatten())?;
+
     facts.leader = leader(&responses);
     facts.reported = Membership::reported(&responses);
     if let Some(members) = facts.reported.clone() {
@@ -423,9 +427,12 @@ fn query_running_nodes(
         facts.faulty = found.faulty_nodes();
     }
     facts.access = access_reports(&responses);
-    let seen = facts.leader.iter().filter_map(|leader| responses.get(leader)?.as_ref().ok());
-    let down = seen.flat_map(|status| &status.members).filter(|member| member.state == "down");
+    let leader_status =
+        facts.leader.iter().filter_map(|leader| responses.get(leader)?.as_ref().ok());
+    let down =
+        leader_status.flat_map(|status| &status.members).filter(|member| member.state == "down");
     facts.down = down.map(|member| member.name.clone()).collect();
+
     facts.voteless = voteless(&responses, facts.leader.as_deref());
     // If a node is stopped on its host but the leader reports it as connected, the leader must be
     // connected to a clone. Remove such a node from `voteless` (the nodes that cannot vote),
@@ -435,6 +442,7 @@ fn query_running_nodes(
         let is_connected = facts.leader.is_some() && !facts.down.contains(name);
         !(is_connected && facts.nodes.get(name).is_some_and(is_stopped))
     });
+
     let epoch = keys.trust_bundle().epoch;
     for (name, found) in &mut facts.nodes {
         let response = responses.get(name).and_then(|response| response.as_ref().ok());

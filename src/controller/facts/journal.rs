@@ -231,7 +231,9 @@ fn summary(id: String, lines: &[Record]) -> Run {
     for line in lines {
         match line {
             Record::Begin { verb, by, words, .. } => {
-                (run.verb, run.by, run.words) = (verb.clone(), by.clone(), words.clone());
+                run.verb.clone_from(verb);
+                run.by.clone_from(by);
+                run.words.clone_from(words);
             }
             Record::Step { what, .. } => {
                 run.steps += 1;

@@ -335,33 +335,40 @@ pub(crate) fn inspect(
         sidecar.execute(cluster, keys.as_ref(), Task::Look(setup))
     });
     let choice = Choice::of(cluster, cluster.state().ok().flatten().as_ref());
+
     // Cache the binaries' descriptions, so that each file is read only once.
     let mut programs = BTreeMap::new();
     let to_facts = |(sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {
-        let there = found.clone().unwrap_or_default();
-        let file = program(cluster, &sidecar, there.architecture.clone())?;
+        // A host that could not be inspected counts as empty.
+        let installed = found.clone().unwrap_or_default();
+        let file = program(cluster, &sidecar, installed.architecture.clone())?;
         let program = programs.entry(file.clone()).or_insert_with(|| Program::of(&file)).clone();
-        let kept_binary = kept_binary(choice, &sidecar, &there, &program);
+        let kept_binary = kept_binary(choice, &sidecar, &installed, &program);
         let certificate = keys.as_ref().map_or(Ok(None), |keys| sidecar.certificate(keys))?;
+        // The cluster's keys and the sidecar's newest certificate, if both exist.
         let issued = keys.as_ref().zip(certificate.as_ref());
-        let key = there.key.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
-        let grant = issued.and_then(|(_, one)| PersonGrant::of(one, &cluster.topology.cluster));
+        let key = installed.key.and_then(|line| PublicKey::from_openssh(line.trim()).ok());
+        let grant =
+            issued.and_then(|(_, newest)| PersonGrant::of(newest, &cluster.topology.cluster));
         let files = issued.map(|(keys, _)| sidecar.files(cluster, keys)).transpose()?;
+
         let name = Target::Name(sidecar.key_name());
-        let leaves = sidecar.wanted.is_none();
-        // For a sidecar that is being removed: whether revoking its name would change the trust
-        // bundle.
+        let is_being_removed = sidecar.wanted.is_none();
+        // Whether revoking the name of a removed sidecar would change the trust bundle.
         let would_revoke = match &keys {
-            Some(keys) if leaves => Some(keys.would_change_bundle(&name, SystemTime::now())),
+            Some(keys) if is_being_removed => {
+                Some(keys.would_change_bundle(&name, SystemTime::now()))
+            }
             _ => None,
         };
         let mut is_narrowed = false;
         if let Some((keys, spec)) = keys.as_ref().zip(specs.get(sidecar.name())) {
-            let on_host = certificate_in(&there.files);
+            let on_host = certificate_in(&installed.files);
             let grant = sidecar.grant(spec.rights.clone());
             is_narrowed =
                 keys.narrowed_by(&grant, on_host.as_slice(), SystemTime::now())?.is_some();
         }
+
         Ok(SidecarFacts {
             is_narrowed,
             record: sidecar.record_path(cluster),
@@ -369,18 +376,22 @@ pub(crate) fn inspect(
             program: (file, program),
             kept_binary,
             rights: grant.map(|grant| grant.rights),
-            is_certified: issued.zip(key).is_some_and(|((keys, one), key)| {
-                !needs_renewal(keys, one) && key.key_data() == one.public_key()
+            is_certified: issued.zip(key).is_some_and(|((keys, newest), key)| {
+                !needs_renewal(keys, newest) && key.key_data() == newest.public_key()
             }),
-            is_revoked: issued.is_some_and(|(keys, one)| is_revoked(keys, one)),
-            has_lost_access: keys.iter().any(|keys| sidecar.has_lost_access(keys, &there.files)),
+            is_revoked: issued.is_some_and(|(keys, newest)| is_revoked(keys, newest)),
+            has_lost_access: keys
+                .iter()
+                .any(|keys| sidecar.has_lost_access(keys, &installed.files)),
             needs_revocation: match would_revoke {
                 // The host's certificate may come from another copy of the keys directory.
-                Some(_) if keys.iter().any(|it| has_valid_certificate(it, &there.files)) => true,
+                Some(_) if keys.iter().any(|it| has_valid_certificate(it, &installed.files)) => {
+                    true
+                }
                 None | Some(Err(KeysError::NotIssued(_))) => false,
                 Some(would_revoke) => would_revoke?,
             },
-            has_files: files == Some(there.files),
+            has_files: files == Some(installed.files),
             sidecar,
             found,
         })

@@ -72,8 +72,7 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
         }
         let text = fs::read_to_string(&path).map_err(|error| unusable(&path, &error))?;
         let record: Record = yaml::deserialize(&text).map_err(|e| unusable(&path, &e))?;
-        let SidecarPaths { name, cluster: of, .. } = &record.paths;
-        if *of != cluster.topology.cluster || !is_node_name(name) {
+        if record.paths.cluster != cluster.topology.cluster || !is_node_name(&record.paths.name) {
             return Err(unusable(&path, &"it does not belong to this cluster"));
         }
         records.push(record);
@@ -113,11 +112,13 @@ impl Sidecar {
     /// Returns the inventory's sidecars in order, followed by the installed sidecars that the
     /// inventory does not list.
     pub fn all(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
+        // Each sidecar of the inventory takes its record out of this list, and leaves `None`.
         let mut records = Vec::from_iter(records(cluster)?.into_iter().map(Some));
         let mut positions = BTreeMap::new();
         for (at, record) in records.iter().flatten().enumerate() {
             positions.entry(record.paths.name.clone()).or_insert(at);
         }
+
         let mut all = Vec::new();
         for host in cluster.topology.sidecars.clone() {
             let record = positions.get(&host.name).and_then(|at| records[*at].take());
@@ -235,7 +236,8 @@ impl Sidecar {
         let path = self.record_path(cluster);
         if self.record.is_some() {
             fs::remove_file(&path).map_err(|error| unusable(&path, &error))?;
-            let _not_empty = fs::remove_dir(folder(cluster));
+            // This fails while the folder holds other records.
+            let _ = fs::remove_dir(folder(cluster));
         }
         Ok(())
     }

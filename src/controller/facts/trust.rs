@@ -191,10 +191,11 @@ pub(crate) fn compare(
     let strangers = must_be_one_cluster(keys, hosts)?;
     let mut ours = hosts.to_vec();
     ours.retain(|(node, _)| !strangers.contains_key(&node.name));
-    let texts = offered_bundles(&ours, from_log);
+
     // `texts` has the bundles of each host, and `verified` those with a valid signature.
+    let texts = offered_bundles(&ours, from_log);
     let verified = keys.verify_all(&texts);
-    let has_no_root = verified.is_none();
+    let has_root_conflict = verified.is_none();
     let verified = verified.unwrap_or_default();
     let mut notes = Vec::new();
     for ((node, found), texts) in ours.iter().zip(&texts) {
@@ -209,14 +210,16 @@ pub(crate) fn compare(
             ));
         }
     }
-    // `unknown` lists the nodes that have an unknown root key.
-    let unknown = ours.iter().filter(|(_, it)| Identity::of(keys, it) == Identity::UnknownRoot);
-    let unknown: Vec<&String> = unknown.map(|(node, _)| &node.name).collect();
-    let result = if has_no_root {
+
+    let with_unknown_root =
+        ours.iter().filter(|(_, it)| Identity::of(keys, it) == Identity::UnknownRoot);
+    let with_unknown_root: Vec<&String> = with_unknown_root.map(|(node, _)| &node.name).collect();
+    let result = if has_root_conflict {
         Err(Stuck::Conflict(CaRole::Root))
     } else {
         keys.caught_up(&verified)?.map_err(|conflict| Stuck::Conflict(conflict.role))
     };
+
     // A host with an unknown root key may be the only sign that the local root key was retired.
     // Someone who stole that key could sign a bundle with any CAs. So if there is such a host, a
     // change of CAs is accepted only if most hosts have it.
@@ -226,19 +229,22 @@ pub(crate) fn compare(
         let agreeing = texts.iter().filter(|texts| texts.iter().any(lists)).count();
         *cas == keys.trust_bundle().ca_keys || agreeing * 2 > hosts.len()
     };
-    let is_outdated = (unknown.len() + strangers.len()) * 2 > hosts.len()
+    let is_outdated = (with_unknown_root.len() + strangers.len()) * 2 > hosts.len()
         || result.as_ref().is_ok_and(|after| !is_vouched_for(after));
-    let result = match unknown.first() {
+    let result = match with_unknown_root.first() {
         Some(node) if is_outdated => Err(Stuck::UnknownRoot((*node).clone())),
         _ => result,
     };
+
     let stuck = result.as_ref().err().cloned();
     let after = result.unwrap_or_else(|_| keys.clone());
     let is_changed = after.trust_bundle() != keys.trust_bundle();
     if is_changed {
         notes.extend(describe(keys, &after)?);
     }
-    notes.extend(after.must_replace_key(OPERATOR, &[]).then(|| new_key_note(OPERATOR)));
+    if after.must_replace_key(OPERATOR, &[]) {
+        notes.push(new_key_note(OPERATOR));
+    }
     let foreign_rotation =
         verified.values().chain([after.trust_bundle()]).find_map(|it| after.foreign_rotation(it));
     Ok(CatchUp { keys: after, is_changed, stuck, strangers, foreign_rotation, notes })

@@ -262,8 +262,9 @@ pub fn leader(responses: &BTreeMap<String, NodeResponse>) -> Option<String> {
     let mut votes: BTreeMap<&str, (usize, u64)> = BTreeMap::new();
     for status in responses.values().flatten() {
         if let Some(leader) = &status.leader {
-            let vote = votes.entry(leader).or_default();
-            *vote = (vote.0 + 1, vote.1.max(status.ballot.number.0));
+            let (count, ballot) = votes.entry(leader).or_default();
+            *count += 1;
+            *ballot = (*ballot).max(status.ballot.number.0);
         }
     }
     // If the nodes report different leaders, the leader with the highest ballot is the most recent.

@@ -46,11 +46,13 @@ impl ClusterFaults {
         let leader = if statuses().any(has_quorum) { leader(responses) } else { None };
         let with_role = members.members.iter().filter(|member| !member.roles.is_empty());
         let names: Vec<&str> = with_role.map(|member| member.name.as_str()).collect();
+
         let mut faults = BTreeSet::new();
         for &name in &names {
             let Some(Ok(status)) = responses.get(name) else {
-                let mut seen = statuses().flat_map(|status| &status.members);
-                let may_work = seen.any(|it| it.name == name && it.state == "up")
+                // The member did not respond, but other nodes may report that it is up.
+                let mut reports = statuses().flat_map(|status| &status.members);
+                let may_work = reports.any(|it| it.name == name && it.state == "up")
                     || (leader.is_none() && may_run(name));
                 let cause = if may_work { Cause::Unknown } else { Cause::Unreachable };
                 faults.insert(MemberFault::new(name, cause));
@@ -65,9 +67,10 @@ impl ClusterFaults {
             faults.extend(lost.map(|cause| MemberFault::new(name, cause)));
             // Add the faults that the node reports. Whether a member is unreachable is decided
             // above, from the responses of all nodes.
-            let own = status.margin.iter().flat_map(|margin| &margin.faults);
-            faults.extend(own.filter(|fault| fault.cause != Cause::Unreachable).cloned());
+            let reported = status.margin.iter().flat_map(|margin| &margin.faults);
+            faults.extend(reported.filter(|fault| fault.cause != Cause::Unreachable).cloned());
         }
+
         // If a member is unreachable, drop its other faults and those of the links to it.
         let is_present =
             |name: &&str| !faults.contains(&MemberFault::new(name, Cause::Unreachable));
@@ -110,6 +113,7 @@ impl ClusterFaults {
     /// then blames the follower with the most broken links, or all such followers in case of a tie.
     pub(crate) fn faulty_nodes(&self) -> BTreeSet<String> {
         let mut faulty = BTreeSet::new();
+        // Each broken link is listed in both directions, as `(node, peer)`.
         let mut links = BTreeSet::new();
         for fault in &self.faults {
             match fault.impairment() {
@@ -122,9 +126,11 @@ impl ClusterFaults {
                 && !faulty.contains(node)
                 && !faulty.contains(peer)
         });
-        let broken = |node: &str| links.iter().filter(|link| link.0 == node).count();
-        let most = links.iter().map(|link| broken(link.0)).max();
-        faulty.extend(links.iter().map(|link| link.0).filter(|node| Some(broken(node)) == most));
+
+        let suspects = || links.iter().map(|&(node, _peer)| node);
+        let broken_links = |node: &str| suspects().filter(|suspect| *suspect == node).count();
+        let most = suspects().map(broken_links).max();
+        faulty.extend(suspects().filter(|node| Some(broken_links(node)) == most));
         faulty.into_iter().map(str::to_owned).collect()
     }
 }

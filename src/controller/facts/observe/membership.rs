@@ -141,9 +141,9 @@ impl Membership {
 
     /// Returns the members that are missing, extra or different compared with `wanted`.
     pub(crate) fn differences<'a>(&'a self, wanted: &'a Membership) -> Vec<MemberPair<'a>> {
-        let both = wanted.members.iter().map(|member| (Some(member), self.member(&member.name)));
-        let more = self.members.iter().filter(|member| wanted.member(&member.name).is_none());
-        both.chain(more.map(|member| (None, Some(member)))).filter(|(a, b)| a != b).collect()
+        let desired = wanted.members.iter().map(|member| (Some(member), self.member(&member.name)));
+        let extra = self.members.iter().filter(|member| wanted.member(&member.name).is_none());
+        desired.chain(extra.map(|member| (None, Some(member)))).filter(|(a, b)| a != b).collect()
     }
 
     /// Returns a model for calculating how many failures these members can tolerate. The model
@@ -164,7 +164,8 @@ impl Membership {
         member.for_each(|member| member.roles = role_names(roles));
         if self.votes(name) != voted {
             let majority = self.having("acceptor").len() / 2 + 1;
-            (self.phase1, self.phase2) = (majority, majority);
+            self.phase1 = majority;
+            self.phase2 = majority;
         }
     }
 }

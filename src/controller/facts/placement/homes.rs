@@ -81,14 +81,14 @@ pub(crate) fn must_not_be_elsewhere(cluster: &Cluster, nodes: &[&NodeSpec]) -> R
     must_be_found(cluster, &local, |found| found.other_user.is_none())
 }
 
-/// Fails if a node was found at an unexpected location. `counts` receives the state of each node's
-/// host, and returns whether to check that node.
+/// Fails if a node was found at an unexpected location. `is_checked` receives the state of each
+/// node's host, and returns whether to check that node.
 fn must_be_found(
     cluster: &Cluster,
     nodes: &[&NodeSpec],
-    counts: fn(&HostState) -> bool,
+    is_checked: fn(&HostState) -> bool,
 ) -> Result<(), Failure> {
-    let found = in_parallel(nodes, |node| cluster.inspect(node).ok().filter(counts));
+    let found = in_parallel(nodes, |node| cluster.inspect(node).ok().filter(is_checked));
     let seen = nodes.iter().zip(&found);
     let seen: Vec<_> = seen.filter_map(|(node, found)| Some((*node, found.as_ref()?))).collect();
     let first = elsewhere(cluster, &seen).into_iter().find(Elsewhere::is_certain);
@@ -99,12 +99,12 @@ fn must_be_found(
 /// found at each node's expected location.
 pub(crate) fn elsewhere(cluster: &Cluster, seen: &[(&NodeSpec, &HostState)]) -> Vec<Elsewhere> {
     let mut all: Vec<Elsewhere> = Vec::new();
-    let mut add = |node: &NodeSpec, place: Location| match all
-        .iter_mut()
-        .find(|known| known.place == place)
-    {
-        Some(known) => known.nodes.push(node.name.clone()),
-        None => all.push(Elsewhere { nodes: vec![node.name.clone()], place }),
+    let mut add = |node: &NodeSpec, place: Location| {
+        let name = node.name.clone();
+        match all.iter_mut().find(|known| known.place == place) {
+            Some(known) => known.nodes.push(name),
+            None => all.push(Elsewhere { nodes: vec![name], place }),
+        }
     };
     let members = recorded_members(cluster);
     let is_local = |node: &NodeSpec| node.connection == Connection::Local;
@@ -146,13 +146,16 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
     if found.running.is_some() || found.log {
         return None;
     }
-    let is_it =
+    let is_this_node =
         |other: &&OtherNode| other.cluster == cluster.topology.cluster && other.name == node.name;
-    if let Some(other) = found.held.iter().filter_map(|holder| holder.node.as_ref()).find(is_it) {
-        let (at, expected) = above(&other.directory, &node.data_dir);
+    if let Some(other) =
+        found.held.iter().filter_map(|holder| holder.node.as_ref()).find(is_this_node)
+    {
+        let (at, expected) = without_common_name(&other.directory, &node.data_dir);
         let user = Some(other.user.clone());
         return Some(Location::Directory { at, expected, user, runs: true });
     }
+
     let recorded = recorded_directory(cluster, &node.name);
     let recorded = recorded.or_else(|| usual_directory(cluster, &node.name));
     let recorded = recorded.filter(|recorded| *recorded != node.data_dir)?;
@@ -162,7 +165,7 @@ fn place(cluster: &Cluster, node: &NodeSpec, found: &HostState) -> Option<Locati
         // The recorded directory has since been moved or deleted.
         Err(_) => return None,
     };
-    let (at, expected) = above(&recorded, &node.data_dir);
+    let (at, expected) = without_common_name(&recorded, &node.data_dir);
     Some(Location::Directory { at, expected, user, runs: false })
 }
 
@@ -219,7 +222,7 @@ pub(crate) fn record_directories(cluster: &Cluster) {
             let text = format!("{}\n", node.data_dir.display());
             // Ignore errors. The record is needed only to find a stopped node from a different
             // `HOME`.
-            let _not_recorded = certify::write_file(&path, text.as_bytes(), 0o600);
+            let _ = certify::write_file(&path, text.as_bytes(), 0o600);
         }
     }
 }
@@ -234,12 +237,12 @@ fn is_unexplained(found: &HostState) -> bool {
 /// Removes the last component from both paths if it is the same in both. That component is normally
 /// the node's name. Removing it lets one message cover several nodes: for example, the nodes in
 /// `/a/n1` and `/a/n2` are both reported as being in `/a`.
-fn above(directory: &Path, wanted: &Path) -> (PathBuf, PathBuf) {
+fn without_common_name(directory: &Path, wanted: &Path) -> (PathBuf, PathBuf) {
     if directory.file_name() != wanted.file_name() {
         return (directory.to_owned(), wanted.to_owned());
     }
-    let above = |path: &Path| path.parent().unwrap_or(path).to_owned();
-    (above(directory), above(wanted))
+    let parent = |path: &Path| path.parent().unwrap_or(path).to_owned();
+    (parent(directory), parent(wanted))
 }
 
 /// Returns the `HOME` or `XDG_STATE_HOME` assignment that makes the controller use the directory
@@ -253,10 +256,10 @@ fn environment(at: &Path, expected: &Path) -> Option<String> {
     };
     let tail = tail(at).filter(|found| Some(found) == tail(expected).as_ref())?;
     let state = at.ancestors().nth(tail.components().count())?;
-    let by_home = environment::variable("XDG_STATE_HOME").is_none();
+    let uses_home = environment::variable("XDG_STATE_HOME").is_none();
     let quoted = |path: &Path| shell_words::quote(&path.to_string_lossy()).into_owned();
     Some(match state.ancestors().nth(2) {
-        Some(home) if by_home && state.ends_with(".local/state") => {
+        Some(home) if uses_home && state.ends_with(".local/state") => {
             format!("HOME={}", quoted(home))
         }
         _ => format!("XDG_STATE_HOME={}", quoted(state)),

@@ -61,11 +61,12 @@ pub(crate) fn record_hosts(cluster: &Cluster) {
     }
 }
 
-/// Writes the node's record to `path` if it has changed and `is_there` returns true.
+/// Writes the node's record to `path` if it has changed and `is_there` returns true. Errors are
+/// ignored.
 fn record(node: &NodeSpec, path: &std::path::Path, is_there: impl FnOnce() -> bool) {
     let Ok(text) = serde_saphyr::to_string(&HostRecord::of(node)) else { return };
     if fs::read_to_string(path).ok().as_ref() != Some(&text) && is_there() {
-        let _not_recorded = certify::write_file(path, text.as_bytes(), 0o600);
+        let _ = certify::write_file(path, text.as_bytes(), 0o600);
     }
 }
 
@@ -104,7 +105,7 @@ pub(crate) fn recorded_nodes(cluster: &Cluster) -> Vec<String> {
 
 /// Deletes the record of a node whose data has been removed.
 pub(crate) fn forget_host(cluster: &Cluster, node: &str) {
-    let _gone_already = fs::remove_file(record_path(cluster, node));
+    let _ = fs::remove_file(record_path(cluster, node));
 }
 
 #[cfg(test)]

@@ -139,44 +139,65 @@ pub(crate) fn found_elsewhere(cluster: &Cluster, names: &[String]) -> Vec<Stray>
     strays.into_iter().flatten().filter(Stray::is_certain).collect()
 }
 
+/// The result of looking for a node at the location that was recorded when it was deployed.
+enum AtRecord<'a> {
+    NoRecord,
+    /// The recorded host cannot be inspected.
+    Unreachable,
+    Absent,
+    Found(&'a HostState),
+}
+
 /// Checks whether a node is somewhere other than its inventory location. Two places are searched:
 /// the host and directory that were recorded when the node was deployed, and `address`, the node's
 /// address in the cluster's membership. Returns `None` if the node is where the inventory expects
 /// it, or does not exist anywhere.
 pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Option<Stray> {
     let node = cluster.topology.node(name);
-    let named = node.map(NodePaths::of);
+    let inventory_paths = node.map(NodePaths::of);
     let recorded = recorded_paths(cluster, name);
-    if let (Some(named), Some(recorded)) = (&named, &recorded)
-        && (&named.connection, &named.directory) == (&recorded.connection, &recorded.directory)
+    if let (Some(expected), Some(recorded)) = (&inventory_paths, &recorded)
+        && expected.connection == recorded.connection
+        && expected.directory == recorded.directory
     {
         return None;
     }
-    // `here` is the node's state at its inventory location, if it exists there. `there` is its
-    // state at the recorded location: `None` without a record, `Some(Err(_))` if that host cannot
-    // be inspected, and `Some(Ok(None))` if the node is not on it.
-    let here = named.and_then(|paths| node_at(cluster, &paths).ok().flatten());
-    let there = recorded.as_ref().map(|paths| node_at(cluster, paths));
+
+    // The node's state at its inventory location, if it exists there.
+    let here = inventory_paths.and_then(|paths| node_at(cluster, &paths).ok().flatten());
+    let inspected = recorded.as_ref().map(|paths| node_at(cluster, paths));
+    let there = match &inspected {
+        None => AtRecord::NoRecord,
+        Some(Err(_)) => AtRecord::Unreachable,
+        Some(Ok(None)) => AtRecord::Absent,
+        Some(Ok(Some(state))) => AtRecord::Found(state),
+    };
     let at_address = address.map(|address| format!("at {address}"));
     let location = recorded.as_ref().map(describe).or(at_address.clone())?;
     let stray = |evidence, location| Some(Stray { name: name.to_owned(), evidence, location });
     match (there, here) {
         // The two locations may be the same host under different names, so compare the processes.
-        (Some(Ok(Some(there))), Some(here)) if there.running.is_some() => {
+        (AtRecord::Found(there), Some(here)) if there.running.is_some() => {
             let is_same = (there.running, there.began) == (here.running, here.began);
             if is_same { None } else { stray(Evidence::Runs, location) }
         }
-        (Some(Ok(Some(_))), Some(_)) => stray(Evidence::Unknown, location),
-        (Some(Ok(Some(there))), None) if there.running.is_some() => stray(Evidence::Runs, location),
-        (Some(Ok(Some(_))), None) => stray(Evidence::HasData, location),
+        (AtRecord::Found(_), Some(_)) => stray(Evidence::Unknown, location),
+        (AtRecord::Found(there), None) if there.running.is_some() => {
+            stray(Evidence::Runs, location)
+        }
+        (AtRecord::Found(_), None) => stray(Evidence::HasData, location),
         (_, Some(_)) => None,
         _ if address.is_some_and(|address| responds(cluster, name, address)) => {
             stray(Evidence::Runs, at_address?)
         }
-        (Some(Ok(None)), None) => None,
+        (AtRecord::Absent, None) => None,
         // There is no record, and the inventory has the member's address, so nothing has moved.
-        (None, None) if node.is_some_and(|node| Some(&*node.address()) == address) => None,
-        (Some(Err(_)) | None, None) => stray(Evidence::Unknown, location),
+        (AtRecord::NoRecord, None)
+            if node.is_some_and(|node| Some(&*node.address()) == address) =>
+        {
+            None
+        }
+        (AtRecord::Unreachable | AtRecord::NoRecord, None) => stray(Evidence::Unknown, location),
     }
 }
 

@@ -137,6 +137,7 @@ pub(super) fn mismatch(
     {
         return Some(mismatch);
     }
+
     let is_member = members.iter().any(|it| it.name == node.name && it.id == node.id.0);
     if found.running.is_some() || !is_member {
         return None;
@@ -153,6 +154,7 @@ pub(super) fn mismatch(
     {
         return Some(mismatch);
     }
+
     // Finally, ask the running node for its directory, because the record is missing or outdated if
     // another copy of the keys directory deployed the node.
     if is_pod || (has_data(found) && found.held.is_empty()) {
@@ -199,11 +201,12 @@ fn compare(
     if settings.is_some_and(|it| it.id != node.id.0) || !(runs || has_data(&there)) {
         return None;
     }
-    let is_one_host = other.connection == node.connection && other.directory != node.data_dir;
+
+    let is_same_host = other.connection == node.connection && other.directory != node.data_dir;
     let at = other.directory.clone();
     let expected = node.data_dir.clone();
     let is_stopped_with_two_logs = !runs && has_data(found);
-    match (is_one_host, is_stopped_with_two_logs) {
+    match (is_same_host, is_stopped_with_two_logs) {
         (true, true) => Some(Mismatch::TwoLogs { at, expected }),
         (true, false) => Some(Mismatch::Directory { at, expected, runs }),
         // The two logins may lead to the same host, and so to the same log.

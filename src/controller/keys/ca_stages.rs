@@ -63,18 +63,17 @@ pub(crate) fn new_ca_file(role: CaRole) -> String {
 impl ClusterKeys {
     /// Returns the rotation stage of the `role` CA.
     pub(crate) fn phase(&self, role: CaRole) -> Result<Phase, KeysError> {
-        let at = |stage| self.at(role, stage).is_some();
+        let has_ca_in = |stage| self.at(role, stage).is_some();
+        // The new CA's key, while a rotation is unfinished.
         let new = read_public(&self.directory, &new_ca_file(role))?.filter(|it| self.has_used(it));
         let is_signing = |new: &PublicKey| Ok(new.key_data() == self.signing_key(role)?.key_data());
-        // `new` is the new CA's key while a rotation is unfinished, and `signs` is true if that key
-        // is the current signer.
-        let signs = new.as_ref().map_or(Ok::<_, KeysError>(false), is_signing)?;
-        Ok(match (at(CaStage::Next), at(CaStage::Retiring), new) {
+        let is_new_signing = new.as_ref().map_or(Ok::<_, KeysError>(false), is_signing)?;
+        Ok(match (has_ca_in(CaStage::Next), has_ca_in(CaStage::Retiring), new) {
             (true, _, _) => Phase::Learning,
-            (false, true, _) if signs => Phase::Switched,
+            (false, true, _) if is_new_signing => Phase::Switched,
             (false, true, _) => Phase::Returning,
             (false, false, None) => Phase::Settled,
-            (false, false, Some(_)) if signs => Phase::DroppingOld,
+            (false, false, Some(_)) if is_new_signing => Phase::DroppingOld,
             (false, false, Some(_)) => Phase::DroppingNew,
         })
     }
@@ -162,10 +161,10 @@ impl ClusterKeys {
         KeysError::malformed(&path, format!("it lists no signing {role} CA"))
     }
 
+    /// Returns the key of the `role` CA that the bundle lists in this stage.
     fn at(&self, role: CaRole, stage: CaStage) -> Option<&PublicKey> {
-        let mut all = self.bundle.ca_keys.iter();
-        let is = |ca: &&Ca| ca.role == role && ca.stage == stage;
-        all.find(is).map(|ca| &ca.key)
+        let ca = self.bundle.ca_keys.iter().find(|ca| ca.role == role && ca.stage == stage)?;
+        Some(&ca.key)
     }
 }
 
@@ -297,6 +296,7 @@ impl Issuer {
             let [old, new] = [&old, &new].map(|name| directory.join(format!("{name}{suffix}")));
             fs::rename(&new, old).map_err(KeysError::file("move", &new))
         };
+
         // Either private key file may be missing, because the key is in an ssh-agent or because an
         // interrupted command has already moved it.
         if self.key_in(&new).is_some_and(|key| is_signer(&key)) {
@@ -305,6 +305,7 @@ impl Issuer {
         } else if self.key_in(&old).is_some_and(|key| !is_signer(&key)) {
             self.discard(role, &old)?;
         }
+
         // Handle the `.pub` file last, because it marks the rotation as unfinished.
         if read_public(directory, &new)?.is_some_and(|key| is_signer(&key)) {
             promote(".pub")?;

@@ -43,10 +43,11 @@ fn revoked_keys(bundle: &Bundle) -> impl Iterator<Item = String> {
 /// them count: a forgery can then revoke keys, but cannot hide a revocation.
 pub fn bundles_in_backup(cluster: ClusterId, published: &[(u64, Bytes)]) -> (Vec<Bundle>, usize) {
     let mut verified_bundles = Vec::new();
+    // The newest bundle of each chain.
     let mut chains: Vec<Bundle> = Vec::new();
     for text in published.iter().filter_map(|(_, signed)| std::str::from_utf8(signed).ok()) {
-        // `chains` holds the newest bundle of each chain. Find the chain that this bundle
-        // continues, or else accept it as the start of a new chain (`last` is then `None`).
+        // Find the chain that this bundle continues, or else accept the bundle as the start of a
+        // new chain (`last` is then `None`).
         let continued = chains.iter_mut().find_map(|last| {
             let roots = Vec::from_iter(last.ca_keys(CaRole::Root));
             Some((Bundle::verify_by_any(text, &roots).ok()?, Some(last)))
@@ -87,6 +88,8 @@ fn disputed_names(old: &[Bundle], merged: &[Revocation]) -> Vec<Revocation> {
         let mut seen = BTreeSet::new();
         superseded.extend(bundle.revoked_names().filter(|line| !seen.insert(&line.name)));
     }
+
+    // `seen.insert` returns true only for the newest line of each name.
     let mut seen = BTreeSet::new();
     let newest_first = merged.iter().rev().filter_map(Revocation::as_name);
     let disputed = newest_first.filter(|line| seen.insert(&line.name) && superseded.contains(line));

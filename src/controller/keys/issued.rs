@@ -231,6 +231,7 @@ impl ClusterKeys {
     ) -> Result<Option<Revoked>, KeysError> {
         let entry =
             |line: &String| self.bundle.revocations.iter().find(|it| it.to_string() == *line);
+        // Collecting into an `Option` yields `None` if the bundle lacks one of a record's lines.
         let signed: Option<Vec<Revocation>> = (self.records::<RevokeRequestRecord>()?.iter().rev())
             .filter(|record| Some(record.request.as_str()) == cause.request)
             .find_map(|record| record.lines.iter().map(|line| entry(line).cloned()).collect());
@@ -432,6 +433,7 @@ impl Issuer {
             let epoch = self.keys.bundle.epoch.saturating_add(1);
             wanted.push(Revocation::Name(RevokedName::new(name, epoch)));
         }
+
         // Also revoke the key that this directory has generated for the person. Otherwise the next
         // certificate would be for the same key, which may have leaked. A key that the inventory
         // lists as a plain key is exempt, because another name may use it.
@@ -443,12 +445,13 @@ impl Issuer {
         // The cluster's own CAs are never revoked here. They must be rotated instead.
         prints.retain(|print| self.keys.role_of(print).is_none());
         wanted.extend(prints.into_iter().map(Revocation::Fingerprint));
+
         let known = &self.keys.bundle.revocations;
         let new: Vec<_> = wanted.iter().filter(|line| !known.contains(line)).cloned().collect();
         let changed = !new.is_empty();
         let sign = || self.sign_next(|bundle| bundle.revocations.extend_from_slice(&new));
         let signed = changed.then(sign).transpose()?;
-        let epoch = self.keys.bundle.epoch + u64::from(changed);
+        let epoch = if changed { self.keys.bundle.epoch + 1 } else { self.keys.bundle.epoch };
         let revoked = Revoked { revocations: wanted, changed, epoch };
         self.record_revocations(&revoked, &new, cause, now)?;
         if let Some(signed) = signed {

@@ -28,6 +28,6 @@ pub(super) fn take_lock(directory: &Path) -> Result<FileLock, KeysError> {
     // the pid in its error message. The lock works without the pid, so a failed write is ignored.
     let pid = std::process::id().to_string();
     let mut file = lock.file();
-    let _best_effort = file.set_len(0).and_then(|()| file.write_all(pid.as_bytes()));
+    let _ = file.set_len(0).and_then(|()| file.write_all(pid.as_bytes()));
     Ok(lock)
 }

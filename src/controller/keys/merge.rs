@@ -33,6 +33,7 @@ fn cas_of(bundle: &Bundle, role: CaRole) -> Vec<&Ca> {
     bundle.ca_keys.iter().filter(|ca| ca.role == role).collect()
 }
 
+/// Returns the fingerprints of the CAs' keys.
 fn prints(cas: &[&Ca]) -> BTreeSet<String> {
     cas.iter().map(|ca| fingerprint(&ca.key)).collect()
 }
@@ -72,6 +73,7 @@ impl<'a> Merge<'a> {
         if prints(&ours).iter().any(|print| self.is_revoked(print)) {
             return highest.map(|it| cas_of(it, role));
         }
+
         let Some(highest) = highest else { return Some(ours) };
         let theirs = cas_of(highest, role);
         // The local CAs, apart from those that an unfinished rotation of this copy has created.
@@ -81,10 +83,12 @@ impl<'a> Merge<'a> {
             let only_adds = ours.len() > theirs.len() && inherited == prints(&theirs);
             return Some(if only_adds { ours } else { theirs });
         }
+
         // A host already has the local list, in a bundle that is newer than `highest`.
         if self.hosts.iter().any(|it| it.epoch > highest.epoch && cas_of(it, role) == ours) {
             return Some(ours);
         }
+
         // The local list is newer than the hosts', and is accepted on two conditions. It must keep
         // the hosts' signing CA. And each inherited CA must be known to a host, because a stolen
         // root key may have introduced any other.
@@ -106,9 +110,11 @@ pub(crate) fn merge(
 ) -> Result<Bundle, Conflict> {
     let all = [&[local], hosts].concat();
     let revocations = merged_revocations(&all);
+    // Go back past the epochs in which this copy has only added revocations.
     let mut epochs = (1..=local.epoch).rev();
     let cas_since = epochs.find(|epoch| !history.revocations.contains_key(epoch)).unwrap_or(1);
     let merge = Merge { local, history, hosts, revoked: revocations.iter().collect(), cas_since };
+
     let mut ca_keys = Vec::new();
     let mut conflict = None;
     for role in CaRole::ALL {
@@ -119,6 +125,7 @@ pub(crate) fn merge(
         let unrevoked = chosen.into_iter().filter(|ca| !merge.is_revoked(&fingerprint(&ca.key)));
         ca_keys.extend(unrevoked.cloned());
     }
+
     // A new bundle revokes the CAs that were not chosen, so that they cannot come back.
     let listed: Vec<&Ca> = all.iter().flat_map(|it| &it.ca_keys).collect();
     let dropped = &prints(&listed) - &prints(&Vec::from_iter(&ca_keys));

@@ -95,25 +95,31 @@ impl ClusterKeys {
         hosts: &[BTreeSet<&'a str>],
     ) -> Option<BTreeMap<&'a str, Bundle>> {
         let texts: BTreeSet<&str> = hosts.iter().flatten().copied().collect();
-        let by = |roots: &[&PublicKey]| -> BTreeMap<&'a str, Bundle> {
+        let signed_by = |roots: &[&PublicKey]| -> BTreeMap<&'a str, Bundle> {
             texts.iter().filter_map(|text| Some((*text, self.verify_by(text, roots)?))).collect()
         };
+
         let listed = self.bundle.roots(&self.root);
-        let verified = by(&listed);
-        let mut roots = listed.clone();
-        roots.retain(|root| {
+        let verified = signed_by(&listed);
+        let mut unrevoked = listed.clone();
+        unrevoked.retain(|root| {
             verified.values().all(|it| it.revokes_key(&fingerprint(root)).is_none())
         });
-        if !roots.is_empty() {
-            return Some(if roots.len() == listed.len() { verified } else { by(&roots) });
+        if !unrevoked.is_empty() {
+            return Some(if unrevoked.len() == listed.len() {
+                verified
+            } else {
+                signed_by(&unrevoked)
+            });
         }
         // Every listed root key is revoked, so the majority of the hosts decides.
         let is_on_most_hosts = |signed: &BTreeMap<&str, Bundle>| {
             let having = hosts.iter().filter(|it| it.iter().any(|text| signed.contains_key(text)));
             having.count() * 2 > hosts.len()
         };
-        let candidates = listed.iter().map(|root| by(&[root])).filter(is_on_most_hosts);
-        <[_; 1]>::try_from(Vec::from_iter(candidates)).ok().map(|[only]| only)
+        let mut candidates: Vec<_> =
+            listed.iter().map(|root| signed_by(&[root])).filter(is_on_most_hosts).collect();
+        if candidates.len() == 1 { candidates.pop() } else { None }
     }
 
     /// Returns the fingerprints of the CAs that have signed the archived certificates.

@@ -227,27 +227,35 @@ impl ClusterKeys {
         keeps_others: bool,
     ) -> String {
         let now = SystemTime::now();
-        let own: BTreeSet<&str> = local.lines().collect();
+        let local_lines: BTreeSet<&str> = local.lines().collect();
         let parse = |line: &str| Certificate::from_openssh(line.trim()).ok();
-        let others = installed.lines().filter(|line| !own.contains(line)).filter_map(parse);
-        let mut others: BTreeMap<_, _> = (others.filter(|it| self.is_trusted(role, it)))
+        // The trusted certificates that only the host has, by their principals.
+        let mut host_only: BTreeMap<_, _> = installed
+            .lines()
+            .filter(|line| !local_lines.contains(line))
+            .filter_map(parse)
+            .filter(|it| self.is_trusted(role, it))
             .map(|it| (it.valid_principals().to_vec(), it))
             .collect();
         // A certificate is better if it is trusted, valid, from the current CA, and not due for
         // renewal, in that order of importance.
         let rank = |it: &Certificate| {
-            let [is_valid, is_fresh] =
-                [Duration::ZERO, RENEW_LEFT].map(|left| is_valid_for(it, now, left));
+            let is_valid = is_valid_for(it, now, Duration::ZERO);
+            let is_fresh = is_valid_for(it, now, RENEW_LEFT);
             (self.is_trusted(role, it), is_valid, self.is_from_current_ca(role, it), is_fresh)
         };
         let mut text = String::new();
         for line in local.split_inclusive('\n') {
-            let better = parse(line).and_then(|own| {
-                others.remove(own.valid_principals()).filter(|other| rank(other) > rank(&own))
+            let better = parse(line).and_then(|ours| {
+                host_only
+                    .remove(ours.valid_principals())
+                    .filter(|theirs| rank(theirs) > rank(&ours))
             });
             text.push_str(&better.map_or(line.to_owned(), |it| certify::certificate_line(&it)));
         }
-        text.extend(others.values().filter(|_| keeps_others).map(certify::certificate_line));
+        if keeps_others {
+            text.extend(host_only.values().map(certify::certificate_line));
+        }
         text
     }
 

@@ -1,5 +1,6 @@
-//! Decides how the root key restores trust after CA keys were lost, or copies of the keys directory
-//! have diverged. The repaired trust bundle has every verified revocation, and one CA per role.
+//! Builds the repaired trust bundle (the signed list of CAs and revocations) for `keys repair`. A
+//! repair is needed if CA keys were lost, or if copies of the keys directory have diverged. The
+//! root key signs the repaired bundle, which has every verified revocation and one CA per role.
 //!
 //! A CA stays only if its private key is available here, so a host cannot add one.
 
@@ -64,11 +65,14 @@ impl TrustRepair {
     /// Adds the revocations from bundles that retired root keys have signed. A revocation of a key
     /// that the repair keeps, whether the root key or a CA, is skipped.
     pub(crate) fn take_over(&mut self, retired: &[(Bundle, Source)]) {
+        // `seen` holds the revocations to skip: those that the bundle already has, and those of the
+        // keys that stay.
         let staying = self.bundle.ca_keys.iter().filter(|ca| ca.stage == CaStage::Current);
         let staying: Vec<_> =
             staying.map(|ca| Revocation::Fingerprint(fingerprint(&ca.key))).collect();
         let mut seen: HashSet<Revocation> = self.bundle.revocations.iter().cloned().collect();
         seen.extend(staying);
+
         let mut names = BTreeSet::new();
         for (bundle, source) in retired {
             for line in bundle.revocations.iter().filter(|line| seen.insert((*line).clone())) {
@@ -150,6 +154,7 @@ impl Issuer {
             return Err(KeysError::RevokedKey { name: "the root".to_owned(), print, next });
         }
         self.signers.find(CaRole::Root, &root)?;
+
         // For each role, keep one CA whose private key is available, and mark the others as
         // retiring. A role without such a CA gets a new one.
         let mut created = Vec::new();
@@ -167,6 +172,7 @@ impl Issuer {
                 None => created.push(role),
             }
         }
+
         // Revoke all other CAs that any of the bundles lists.
         let stays = |ca: &Ca| {
             bundle.ca_keys(ca.role).next().is_some_and(|it| it.key_data() == ca.key.key_data())

@@ -120,8 +120,8 @@ impl Signers {
         {
             return Ok(CaKey::Here(Box::new(key)));
         }
-        // If the ssh-agent cannot provide the key, `agent` holds the reason.
-        let agent = match self.agent.get_or_init(query_agent) {
+
+        let why_not_in_agent = match self.agent.get_or_init(query_agent) {
             Ok(agent) => match agent.key(wanted) {
                 Some(key) => return Ok(CaKey::InAgent(key)),
                 None => "the ssh-agent does not hold it, or is locked".to_owned(),
@@ -129,11 +129,13 @@ impl Signers {
             Err(why) => why.clone(),
         };
         match locked? {
-            Some(file) => Ok(CaKey::Here(Box::new(self.unlock(&file, &agent, UNLOCK)?.0))),
+            Some(file) => {
+                Ok(CaKey::Here(Box::new(self.unlock(&file, &why_not_in_agent, UNLOCK)?.0)))
+            }
             None => {
                 let print = certify::print(wanted);
                 let paths = self.paths(role).to_vec();
-                Err(KeysError::NoSigner { role, print, paths, agent })
+                Err(KeysError::NoSigner { role, print, paths, agent: why_not_in_agent })
             }
         }
     }
@@ -216,12 +218,13 @@ impl Signers {
             return Ok(unlocked);
         }
         let locked = |why| KeysError::Locked { path: path.clone(), why, next };
+
         // Like ssh-add, try known passphrases first, because keys often share a passphrase.
         let known: Vec<_> = self.cache().open.values().map(|(_, known)| known.clone()).collect();
-        for known in known {
-            if let Ok(key) = key.decrypt(&*known) {
-                self.keep(&key, &known);
-                return Ok((key, known));
+        for passphrase in known {
+            if let Ok(key) = key.decrypt(&*passphrase) {
+                self.keep(&key, &passphrase);
+                return Ok((key, passphrase));
             }
         }
         if let Some(why) = self.cache().locked.get(&fingerprint_of(key)) {
@@ -321,10 +324,10 @@ impl Signers {
         model: CaRole,
     ) -> Result<(), KeysError> {
         let [_, path] = self.paths(role);
-        let Some((like, passphrase)) = self.passphrase(model)? else {
+        let Some((model_file, passphrase)) = self.passphrase(model)? else {
             return Ok(certify::write_private_key(&path, key)?);
         };
-        let locked = certify::with_passphrase(key, &passphrase, &like.key)?;
+        let locked = certify::with_passphrase(key, &passphrase, &model_file.key)?;
         certify::write_private_key(&path, &locked)?;
         self.keep(key, &passphrase);
         Ok(())

@@ -6,7 +6,8 @@
 //! that still trusts the old key needs that linking bundle to verify the later ones. If the node
 //! catches up from a snapshot instead of the log, it must find the bundle in the store.
 //!
-//! Each bundle repeats all earlier revocations, so the other old bundles are deleted.
+//! Only these linking bundles and the few most recent bundles are kept. Deleting the rest loses no
+//! revocation, because each bundle repeats all earlier revocations.
 //!
 //! **Older cluster versions.** Before [`FEW_BUNDLES_VERSION`], a bundle is deleted only when there
 //! are [`BUNDLES_MAX`]. Before [`BUNDLES_VERSION`], the store's rows hold only the latest
@@ -29,8 +30,9 @@ use std::ops::Bound;
 /// than a hundred rotations.
 pub const BUNDLES_MAX: usize = 256;
 
-/// How many of the most recently published bundles are kept, whatever they list. The last one alone
-/// is not enough, because it may come from an outdated copy of the keys directory.
+/// How many of the most recently published bundles are kept even if they do not link two root keys.
+/// Keeping only the last bundle is not enough, because an operator may have signed it with an
+/// outdated copy of the controller's keys directory.
 pub const RECENT_BUNDLES: usize = 3;
 
 /// The prefix of a line in a bundle that lists a root key. The key's stage and the key follow.

@@ -399,6 +399,10 @@ impl Request {
             Request::Contend { contender, ttl_seconds, .. } => contender.parts(*ttl_seconds, visit),
             Request::RenewLease(id) | Request::RevokeLease(id) => visit(Part::UsesLease(*id)),
             Request::ShowLease { .. } | Request::ListLeases => visit(Part::ReadsLeases),
+            // These two requests, and `FindLeases` with a filter, only read. They are marked
+            // `PrunesLeases` because that part requires the admin permission: they search the
+            // leases of all users, in order to count them or to select those to revoke.
+            // `FindLeases` without a filter is a plain listing, so read permission is enough.
             Request::FindEmptyLeases { .. } | Request::CountLeases => visit(Part::PrunesLeases),
             Request::FindLeases(filter, _) if **filter == LeaseFilter::ALL => {
                 visit(Part::ReadsLeases)

@@ -88,7 +88,9 @@ impl<V: Value> Leading<V> {
 }
 
 impl<V: Value> Replica<V> {
-    /// Sets the replicated time with which this node stamps its proposals. It may go back.
+    /// Sets the replicated time with which this node stamps its proposals. The new time may be
+    /// earlier than the previous one, because a node resets its clock whenever it applies another
+    /// node's timestamp.
     pub fn observe(&mut self, stamps: Stamps) {
         self.stamps = stamps;
     }

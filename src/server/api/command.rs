@@ -57,7 +57,8 @@ pub(crate) async fn unless_interrupted<T, E: Into<CommandError>>(
     }
 }
 
-/// Sends a command's error, if any, and its exit status. Fails if no exit status was sent.
+/// Sends a command's error, if any, and its exit status. Returns `Gone` without sending an exit
+/// status if the error cannot be delivered, or if `ended` is `Disconnected`.
 pub(crate) async fn conclude(
     output: Output,
     ended: Result<u8, CommandError>,

@@ -112,7 +112,8 @@ impl<B: Backend> Executor<B> {
         self.count(name, started, result.as_ref().err());
         let mut response = result?;
         if remainder::is_partial(&request, &response) {
-            // The wait is bounded, because each holder fetches a limited number of pages.
+            // Waiting for the permit needs no timeout, because each request that holds a permit
+            // fetches only a limited number of pages before releasing it.
             let _permit = self.completions.acquire().await;
             let page_timeout = deadline.saturating_duration_since(started);
             let node = RecipeClient::new(self, access, page_timeout);
@@ -212,8 +213,9 @@ impl<B: Backend> Executor<B> {
 
     /// Raises the cluster version by one. The cluster version determines which formats nodes may
     /// write. The caller must give the new version as `to`, so that a retry cannot raise the
-    /// version twice. It succeeds if the cluster is already further, because the nodes raise the
-    /// lower versions themselves, and may overtake the caller.
+    /// version twice. The request also succeeds if the cluster version is already above `to`. The
+    /// nodes raise a low cluster version automatically, so they may have passed `to` before the
+    /// request is applied.
     async fn raise_version(
         &self,
         access: &Access,

@@ -86,8 +86,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
         true
     }
 
-    /// Returns the lease of `key`, if it has one. The outer `None` means that this node's own store
-    /// does not hold the key as it was written at `revision`. By default, no key has a lease.
+    /// Looks up the lease of `key`, which the caller has read with the modification revision
+    /// `revision`. Returns `Some(None)` if the key has no lease, as the default implementation
+    /// always does. Returns `None` if this node cannot tell, because it has no store, or its store
+    /// does not have that revision of the key.
     fn lease_of(&self, _key: &[u8], _revision: u64) -> Option<Option<LeaseId>> {
         Some(None)
     }
@@ -129,7 +131,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         deadline: Instant,
     ) -> impl Future<Output = Result<Result<MembersChanged, Failure>, RequestError>> + Send;
 
-    /// Lets this node vote although its log may be an old copy. Returns whether it was waiting.
+    /// Lets this node vote although its log may be an old copy. Such a node normally does not vote
+    /// until it has checked its log with its peers. Returns whether the node was waiting for that
+    /// check.
     fn accept_log(
         &self,
         _deadline: Instant,

@@ -185,7 +185,8 @@ impl LogScrub {
             names => names,
         };
         self.shared.set_directory_missing(names.as_ref().is_err_and(is_missing));
-        // If the device fails, the pass finds out which segments are unreadable.
+        // Report no damage if the directory cannot be listed. If the cause is a failing device, the
+        // next pass finds and reports the unreadable segments.
         let Ok(names) = names.map(BTreeSet::from_iter) else { return Ok(()) };
         for number in (first_segment..=last_segment).rev() {
             let path = segment_path(&self.directory, number);

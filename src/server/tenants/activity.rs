@@ -140,7 +140,8 @@ pub fn stats() -> Vec<TenantStats> {
     named.map(|activity| activity.stats(now)).collect()
 }
 
-/// Returns the connected users whose names begin with `prefix`.
+/// Returns the certificate name of each connected tenant, if that name begins with `prefix`. A name
+/// is repeated if several connected users share the certificate.
 pub fn connected(prefix: &str) -> impl Iterator<Item = String> {
     let mut records = lock(&RECORDS);
     let all = records.pruned().tenants.values();

@@ -49,8 +49,9 @@ pub(super) fn must_drop(response: Size, unsent_bytes: usize, budget: &Connection
     response.total() > SMALL_BYTES && is_full(unsent_bytes, budget)
 }
 
-/// Tries to send a response of about `bytes` bytes without the channel's task. Returns whether it
-/// was sent.
+/// Tries to send a response of about `bytes` bytes directly from the calling thread, which saves
+/// waking the task that normally writes the channel's output. Returns whether the response was
+/// sent.
 #[inline]
 pub(super) fn try_send(output: &Output, bytes: usize, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
     if !output.has_shortcut() || bytes > SHORTCUT_BYTES_MAX {

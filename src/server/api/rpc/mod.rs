@@ -58,7 +58,8 @@ const WAITING_BYTES_MAX: usize = 2 << 20;
 /// The approximate size of a response, excluding its value.
 const RESPONSE_BYTES: usize = 64;
 
-/// How often the greeting is repeated, to tell the client the current replicated time.
+/// How often the node repeats its *greeting*, the first frame that it sends on a channel. The
+/// repetitions tell the client the current replicated time.
 const GREETING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The result of decoding a large frame.
@@ -337,7 +338,8 @@ impl<B: Backend> Calls<B> {
                     result = result.map(|_| Response::Events(empty_page));
                     size = Size::default();
                 }
-                // Discard the continuation unless the poll has credit for another page.
+                // Keep `push`, and so poll again on the client's behalf, only if the client's
+                // credit (its allowance of pages and bytes) covers another page.
                 push.take_if(|push| !state.pushes.advance(push, &result, size.shared));
             }
             // Drop the response, and queue the read to be repeated later.

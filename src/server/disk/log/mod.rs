@@ -63,8 +63,8 @@ use writer::Writer;
 
 /// The default segment size. One segment holds about 40,000 writes of 256 bytes.
 ///
-/// The log can have up to three more segments than its entries need, and startup reads two of them.
-/// Larger segments would therefore waste disk space and slow down startup.
+/// The log can have up to three more segments than its entries need, and startup reads two of these
+/// extra segments. Larger segments would therefore waste disk space and slow down startup.
 const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 
 /// The maximum segment size. Offsets within a segment must fit in 32 bits. The size also affects

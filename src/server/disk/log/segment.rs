@@ -30,8 +30,9 @@
 //! * **Version 1** is the format above.
 //! * In **version 2**, the first block has a single frame, which holds a *checkpoint* instead of a
 //!   record. The checkpoint contains all state from earlier segments except the values of log
-//!   entries. It has no log position. Older releases cannot read version 2, so a node writes it
-//!   only after log truncation has been enabled, which already rules out a downgrade.
+//!   entries. Unlike a record, a checkpoint has no log position. Older releases cannot read
+//!   version 2, so a node writes it only after log truncation has been enabled, which already rules
+//!   out a downgrade.
 //! * **Version 3** is a [sparse](super::sparse) segment, which is not filled with the pattern in
 //!   advance. This avoids the double write for large values.
 //! * **Version 4** is a sparse segment with a checkpoint.

@@ -92,6 +92,7 @@ pub struct Comparison {
 pub struct Placed {
     pub ballot: Ballot,
     pub reason: Reason,
+    /// The time since the transfer.
     pub age_seconds: u32,
 }
 

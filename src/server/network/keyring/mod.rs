@@ -310,7 +310,8 @@ impl Keyring {
         if bundle.epoch <= active.epoch()
             || may_replace(active.trust_bundle(), &bundle, PathBuf::new()).is_err()
         {
-            // Keep a bundle that has a new revocation, so that `paxos-ctl` can merge it.
+            // The bundle is refused. If it has a revocation that the active bundle lacks, keep it
+            // for `access_report`, so that `paxos-ctl` can merge the two bundles.
             if active.trust_bundle().lacks_revocation_of(&bundle).is_some() {
                 self.seen.unmerged.store(Some(Arc::new(Published { bundle, signed })));
             }

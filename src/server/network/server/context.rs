@@ -35,7 +35,8 @@ pub(crate) struct ServerContext {
 }
 
 impl ServerContext {
-    /// Warns if member `id`, which has logged in with its plain key, has an expired certificate.
+    /// Warns if member `id`, which has logged in with its plain key, has an expired certificate. By
+    /// default such a member is still admitted, because rejecting members could cause an outage.
     pub(super) fn warn_if_overdue(
         &self,
         trust: &Trust,

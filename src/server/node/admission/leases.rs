@@ -128,6 +128,8 @@ impl Admission {
             if exceeds(usage.own, earlier_bytes + pending, TENANT_FACTOR, memory) {
                 return Some(tenant.clone());
             }
+            // `pending` counts twice against the lock reserve, because pending locks would both
+            // raise the tenant's usage and shrink the free part of the reserve.
             let is_over =
                 exceeds(usage.of_certificate, earlier_bytes + pending, CERTIFICATE_FACTOR, memory)
                     && !self.lock_fits(request, client, growth + 2 * pending, fullest, store);

@@ -79,7 +79,8 @@ pub(crate) fn reported<'a>(
             .extend((is_unhealthy || !condition.stalled_lanes.is_empty()).then_some(id));
 
         let broken_links = || condition.stalled_lanes.iter().chain(&condition.unreachable_peers);
-        // A poor relay cannot reach the leader directly, lags, or cannot be reached by the leader.
+        // A peer is a poor choice of relay if it cannot reach the leader directly, if its log is
+        // behind, or if the leader cannot reach it.
         let is_cut_off =
             condition.relay.is_some() || broken_links().any(|peer| Some(*peer) == leader);
         reported.poor_relays.extend((is_cut_off || condition.is_log_behind).then_some(id));

@@ -312,11 +312,12 @@ impl Histories {
     }
 
     /// Handles a peer's report that this node's log has lost the promise or vote `seen`. Such a
-    /// report *fences* this node, which then stops voting. Postpones that until the histories have
-    /// been compared, and returns whether it was postponed.
+    /// report *fences* this node, which then stops voting. This method postpones the fencing until
+    /// the histories have been compared, but by at most one election timeout. Returns whether the
+    /// fencing was postponed.
     ///
-    /// The peer's history may be the one that has to stop. Acting on its report would then remove a
-    /// voter from the history that continues.
+    /// The delay is needed because the comparison may show that the peer has a different history.
+    /// The report is then discarded. Acting on it could cost the majority's history a voter.
     pub(crate) fn postpone_fence(
         &mut self,
         from: NodeId,

@@ -4,10 +4,13 @@
 //! The file `identity` in the log's directory records the host's boot ID, and the birth times of
 //! the directory and of its newest segment. No tool can copy a birth time on Linux, whereas a
 //! rename keeps it. The segment is included because some tools restore files into the existing
-//! directory. Inode and device numbers are not used: a copy may reuse the former, and a remount may
-//! change both. Without stable birth times, only a boot is recognised.
+//! directory. Inode and device numbers are not used: a copy may get the same inode number, and a
+//! remount may change both numbers. On a file system without stable birth times, a reboot is
+//! detected but a copy is not.
 //!
-//! The file must not be updated while the log is in doubt, or a restart would end that doubt.
+//! Once a copy or a reboot has been detected, the file must not be updated until the node has
+//! checked its log with its peers. Otherwise the file would match the log again, and after a
+//! restart the node would trust the log without that check.
 
 use super::LogDoubts;
 use crate::disk::log::segment::{segment_number, segment_path};
@@ -143,13 +146,15 @@ impl LogIdentity {
         file.write_all(&json)?;
         file.sync_all()?;
         fs::rename(directory.join(WRITTEN), directory.join(NAME))?;
-        // Only the log's writer may sync the directory, or it could miss an error. On journalling
-        // file systems, this sync commits the rename too.
+        // Sync the file again instead of the directory. On journalling file systems, that commits
+        // the rename too. Only the log's writer thread may sync the directory: the kernel might
+        // report a sync error to this thread alone, and the writer would miss it.
         file.sync_all()
     }
 }
 
-/// Compares the log in `directory` with its recorded identity. A log without a record is trusted.
+/// Compares the log in `directory` with its recorded identity. A log without the file `identity` is
+/// trusted.
 ///
 /// # Errors
 /// Fails if the directory or the record cannot be read.
@@ -179,7 +184,7 @@ fn compare(directory: &Path, birth: Birth) -> io::Result<LogDoubts> {
     Ok(LogDoubts { risk, diverged_at: recorded.diverged_at.map(Slot) })
 }
 
-/// Deletes the record, so that the log in `directory` is trusted as it is.
+/// Deletes the file `identity`, so that the log in `directory` is trusted as it is.
 ///
 /// # Errors
 /// Fails if the record exists and cannot be deleted.

@@ -1,8 +1,8 @@
 //! The parts of a node's state that every request uses: the Paxos roles, the store, the log and the
 //! peers.
 //!
-//! [`events`] defines the driver's inputs. [`world`] and [`peers`] define its interfaces to the
-//! clock, randomness, threads and the network.
+//! [`events`] defines the inputs of the *driver*, the node's event loop. [`world`] and [`peers`]
+//! define the driver's interfaces to the clock, randomness, threads and the network.
 
 pub(crate) mod acceptor_log;
 pub(crate) mod applied;

@@ -180,7 +180,8 @@ impl Etcd {
         }
     }
 
-    /// Creates the API handle for the clients of one value of the shared token.
+    /// Creates the API handle for the clients that log in with the current shared token. When the
+    /// token changes, the caller cancels the handle's `revoked` and creates a new handle.
     fn for_token(&self) -> Arc<Etcd> {
         Arc::new(Etcd { revoked: CancellationToken::new(), ..self.clone() })
     }

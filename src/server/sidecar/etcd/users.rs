@@ -43,8 +43,9 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// written.
 const REREAD_DELAY: Duration = Duration::from_millis(200);
 
-/// The cluster version from which sidecars issue tokens that do not depend on permissions. Below
-/// it, sidecars of 0.6.0 may still be running, which accept only the old format.
+/// The cluster version from which sidecars issue tokens that do not depend on permissions. At a
+/// lower cluster version, some sidecars may still run release 0.6.0, which accepts only the old
+/// token format.
 const TOKENS_VERSION: u64 = LATE_WRITES_VERSION as u64;
 
 /// How often a cluster below `TOKENS_VERSION` is checked for a raised version.

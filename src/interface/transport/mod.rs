@@ -22,6 +22,7 @@ pub mod when_woken;
 /// The subsystem on which clients send binary frames instead of text commands.
 pub const RPC_SUBSYSTEM: &str = "paxos-rpc-2";
 
-/// The start of a subsystem name that continues with a renewed certificate in OpenSSH's text
-/// format. If the node accepts the request, that certificate applies to the whole connection.
+/// The prefix of the subsystem request with which a client presents a renewed certificate on an
+/// open connection. The rest of the subsystem name is the certificate in OpenSSH's text format. If
+/// the node accepts the request, that certificate applies to the whole connection.
 pub const RENEWAL_SUBSYSTEM: &str = "paxos-renew ";

@@ -218,7 +218,8 @@ pub struct AutopilotReport {
     pub last_change_seconds: Option<f64>,
 }
 
-/// The end of a node's advice if nodes have different histories. `paxos-ctl status` repeats it.
+/// The pointer to the runbook for nodes with different *histories*, that is, with different chosen
+/// entries in the same slot. Nodes and `paxos-ctl status` append it to their advice.
 pub const HISTORIES_RUNBOOK: &str =
     "see \"The nodes have two histories\" in docs/repair/recovery.md";
 
@@ -359,7 +360,8 @@ pub struct StatusReport {
     pub differing_history_slot: Option<u64>,
 }
 
-/// A status this old is shown with its age. Even in a huge cluster, a node refreshes it sooner.
+/// A status that is at least this old is shown with its age. A working node refreshes its status
+/// more often than this, even in a huge cluster.
 const STALE_SECONDS: f64 = 1.0;
 
 impl StatusReport {

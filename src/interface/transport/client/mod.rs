@@ -225,7 +225,8 @@ impl<'a> From<&'a ClientIdentity> for DialKeys<'a> {
 
 /// Dials `endpoint`, trying the identities in order. `stderr` captures a proxy command's stderr.
 ///
-/// The future is boxed, so that russh's client is compiled only in this crate, which is optimised.
+/// The future is boxed, so that russh's client code is compiled only in this crate, and not again
+/// in each calling crate.
 pub fn dial_with<'a>(
     dialler: Dialler,
     endpoint: &'a Endpoint,
@@ -249,8 +250,9 @@ async fn connect_and_log_in(
     let deadline = tokio::time::Instant::now() + limit;
     let timeout = |stage| DialError::Timeout { target: target.clone(), stage, limit };
 
-    // A proxy command may prompt on the terminal. Keep the terminal until the handshake is over.
-    // Otherwise a parallel dial would start to prompt, just before the caller abandons that dial.
+    // A proxy command may prompt on the terminal. Only one dial at a time may use the terminal, and
+    // this dial does not release it until the handshake is over. If it were released earlier, a
+    // parallel dial would start to prompt, only to be abandoned when this dial succeeds.
     let mut terminal = if endpoint.by_way_of.is_some() { TerminalLogin::new() } else { None };
     let connecting = open_stream(dialler, endpoint, &target, limit, &mut terminal, stderr);
     let stream = tokio::time::timeout_at(deadline, connecting)
@@ -320,8 +322,9 @@ async fn handshake(
         };
         let next = match other {
             ClientIdentity::Agent { socket, key, certificate: None } => {
-                // Fall back to an agent's certificate with a forced command only if the first
-                // identity might have had a forced command too.
+                // Skip the agent's certificates that have the `force-command` option, unless the
+                // first identity may have that option too. With such a certificate, the node runs a
+                // fixed command instead of the requested one.
                 let may_force = identity.may_force_command();
                 agent::authenticate(&mut handle, socket, key.as_ref(), None, may_force, &target)
                     .await

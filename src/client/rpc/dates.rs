@@ -1,9 +1,9 @@
 //! Adds a *date* to writes: the cluster's replicated time, taken from the node's latest greeting
 //! (its `Hello` frame).
 //!
-//! All attempts of a write carry the time that the client knew before the first of them. The
-//! cluster can then recognize a duplicate that was delayed on the network, or in this process, for
-//! longer than the cluster remembers request ids.
+//! Every attempt of a write carries the same date: the time that the client knew before the first
+//! attempt. The cluster can then recognize a duplicate that was delayed on the network, or in this
+//! process, for longer than the cluster remembers request ids.
 
 use super::RpcClient;
 use paxos_ssh_interface::wire::client_request::{ClientRequest, LATE_WRITES_VERSION};
@@ -16,9 +16,10 @@ use std::time::Duration;
 const TIME_AGE_MAX: Duration = Duration::from_secs(30);
 
 impl RpcClient {
-    /// Returns a copy of `call` with the date in `sent_after`. Fills that cell if no earlier
-    /// attempt has done so. Waits up to `limit` for the server's greeting. Returns `None` if no
-    /// time is known, or if the server does not accept dates.
+    /// Returns a copy of `call` that carries the date stored in `sent_after`. If no earlier attempt
+    /// has stored a date there, the time from the latest greeting is stored first. Waits up to
+    /// `limit` for the server's greeting. Returns `None` if no time is known, or if the server does
+    /// not accept dates.
     pub(crate) async fn dated(
         &self,
         call: &ClientRequest,

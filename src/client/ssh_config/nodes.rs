@@ -37,9 +37,10 @@ fn names_in(section: &Section) -> impl Iterator<Item = &String> {
 
 /// Sorts the hosts into nodes and others.
 ///
-/// An included file may be a personal configuration with the nodes of other clusters, to which no
-/// request must fail over. So if the main file has nodes, they select the cluster. Otherwise, all
-/// included nodes must belong to one cluster.
+/// A request must never fail over to another cluster, but an included file may be a personal
+/// configuration that lists the nodes of several clusters. So if the main file has nodes, included
+/// nodes of other clusters are ignored. If the main file has no nodes, all included nodes must
+/// belong to one cluster.
 pub(super) fn names<'a>(main_file: &Path, sections: &'a [Section]) -> Result<Names<'a>, Fault> {
     let mut seen = BTreeSet::new();
     let hosts = sections.iter().flat_map(names_in).filter(|name| seen.insert(*name));

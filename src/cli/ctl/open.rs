@@ -58,8 +58,9 @@ pub(super) fn split(
     }
 }
 
-/// Refuses a positional argument that Ansible would run, unless it is clearly meant as the
-/// inventory. `option` is the value of `-i` or `PAXOS_INVENTORY`.
+/// Guards against running a program by mistake: Ansible runs an inventory that is executable, and
+/// the executable files in an inventory directory. Refuses such a positional argument, unless it is
+/// clearly meant as the inventory. `option` is the value of `-i` or `PAXOS_INVENTORY`.
 fn check_argument(path: &Path, option: Option<&Path>) -> Result<(), Failure> {
     let resolved = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     if option.is_some_and(|option| resolved(option) == resolved(path)) {

@@ -87,7 +87,8 @@ async fn check_target(etcd: &Source<'_>, revision: u64) -> Result<(), Failure> {
         );
         return Err(Failure::new(Code::ConditionFailed, message, hint));
     }
-    // A watch resumes at the next revision, and etcd cannot compact its own newest revision away.
+    // etcd must be above `revision + 1`, where a client's watch would resume. `check_history`
+    // requires that revision to be compacted, and etcd cannot compact away its newest revision.
     if reader.revision.cast_unsigned() <= revision + 1 {
         let message = format!(
             "nothing was written: etcd's revision {} is not well above the cluster's revision \
@@ -153,9 +154,10 @@ async fn check_capacity(cluster: &dyn KvClient, etcd: &Source<'_>) -> Result<(),
     Ok(())
 }
 
-/// Fails if a watch that has seen the cluster's `revision` could resume in etcd's own history. It
-/// would miss changes, such as the loss of keys with a lease. After a compaction at etcd's `newest`
-/// revision, such a watch fails instead, and its client lists the keys again.
+/// Fails if a watch that has seen the cluster's `revision` could resume in etcd's own history. Such
+/// a watch would miss changes, for example that the keys with a lease are gone. Once etcd is
+/// compacted at its `newest` revision, the watch fails instead, and its client lists the keys
+/// again.
 async fn check_history(etcd: &Source<'_>, revision: u64, newest: i64) -> Result<(), Failure> {
     let key = [&etcd.plan.prefix[..], &[0]].concat().into();
     let next = RangeRequest { key, revision: (revision + 1).cast_signed(), ..Default::default() };

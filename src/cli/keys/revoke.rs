@@ -77,7 +77,7 @@ fn must_be_revocable(what: &str) -> Result<(), Failure> {
 ///
 /// 1. If no such name is known, the argument means the file.
 /// 2. If the file holds no key, it means the name.
-/// 3. If the file holds the only key that the name uses, it means the file.
+/// 3. If the file holds the only key of that person or node, the argument means the file.
 /// 4. Otherwise the argument is ambiguous, which is an error.
 fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Target, Failure> {
     let keys = cluster.existing_keys()?;
@@ -87,7 +87,7 @@ fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Ta
     issued.retain(|it| it.person.as_deref() == Some(word));
     let listed_keys =
         listed.iter().filter(|it| it.name == word).filter_map(|it| Some(it.listed().ok()?.key));
-    // The fingerprints of the keys that the name uses.
+    // The fingerprints of the keys of the person or node called `word`.
     let mut in_use: BTreeSet<String> =
         listed_keys.chain(read_key(&node_key)?).map(|it| fingerprint(&it)).collect();
     let valid = issued.iter().filter(|it| it.revoked_by.is_none() && it.valid_before > now);
@@ -186,7 +186,8 @@ impl KeysCommand<'_> {
         if let (Target::KeyId(key_id), None) = (&target, &resumed) {
             must_be_issued(self.cluster, key_id)?;
         }
-        // A resumed command reuses this ID, which lets it find the revocation that it has signed.
+        // A resumed command reuses the interrupted command's request ID, so that it can find the
+        // revocation that was already signed.
         let request = resumed.unwrap_or_else(new_request);
         let cause = RevocationCause { reason, request: Some(&request) };
         let operation = Operation::Revoke {

@@ -72,7 +72,8 @@ impl Grantee {
 #[derive(Debug, Clone, Default)]
 pub struct Logins {
     /// The permissions of the Unix accounts on each node's host, by node name. `None` stands for
-    /// the inventory value `none`, which grants no permissions.
+    /// the inventory value `none`, which is valid only for `*`. It stops accounts without any
+    /// permission from querying the cluster's status, which they may do by default.
     pub(crate) accounts: BTreeMap<String, Vec<(Grantee, Option<Rights>)>>,
     pub user_cas: Vec<CaPrincipal>,
 }

@@ -134,7 +134,7 @@ pub(crate) fn other_cluster(keys: &ClusterKeys, nodes: &str, id: u128) -> Failur
 /// Why a copy of the keys directory cannot catch up.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stuck {
-    /// Most hosts have an unknown root key. This names one of their nodes.
+    /// Most hosts have an unknown root key. The string is the name of a node on one of these hosts.
     UnknownRoot(String),
     /// The local trust bundle and those of the hosts have CAs for this role that cannot be merged.
     Conflict(CaRole),
@@ -181,8 +181,8 @@ pub(crate) fn offered_bundles<'a>(
     offered.collect()
 }
 
-/// Computes the result of catching up with the hosts, without writing anything. `from_log` maps
-/// each node to the bundle that it has found in the replicated log and refused.
+/// Computes the result of catching up with the hosts, without writing anything. `from_log` maps a
+/// node's name to a bundle from the replicated log that the node refused to activate.
 pub(crate) fn compare(
     keys: &ClusterKeys,
     hosts: &Hosts<'_>,

@@ -259,8 +259,9 @@ impl Signers {
         Err(locked(why))
     }
 
-    /// Returns the role's key file, if it is encrypted. Another copy of the keys directory may have
-    /// replaced the key in it. Even then, the file shows how the operator protects that role.
+    /// Returns the role's key file, if it is encrypted. The key in the file may be outdated, if the
+    /// CA was rotated from another copy of the keys directory. Even then, the file shows that the
+    /// operator protects this role's key with a passphrase.
     fn encrypted_file(&self, role: CaRole) -> Option<KeyAt> {
         let [path, _] = self.paths(role);
         let key = certify::load_key_file(&path).ok().filter(PrivateKey::is_encrypted)?;

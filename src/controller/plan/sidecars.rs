@@ -134,6 +134,8 @@ fn deploy(
     // sidecar keeps its old settings, so clients that the new settings exclude would get those
     // permissions too. Removing permissions is always allowed.
     let may_change = fault.is_none() || observed.rights.iter().all(|old| old.covers(&spec.rights));
+    // `is_narrowed` means that an existing certificate of the sidecar has more permissions than the
+    // inventory grants. The sidecar then gets a new certificate, and the old ones are revoked.
     let differs = observed.is_narrowed || observed.rights.as_ref() != Some(&spec.rights);
     let certifies = may_change && (!observed.is_certified || differs);
     let refuses_keys = found.report.as_ref().is_some_and(|report| report.refuses_keys);

@@ -69,6 +69,8 @@ fn must_use_its_directory(paths: &NodePaths) -> Result<(), HostError> {
 pub(crate) fn reload(paths: &NodePaths) -> Result<Option<u32>, HostError> {
     let identity = Service::Node(paths).identity();
     let Some(pid) = identity.find() else { return Ok(None) };
+    // In a pod, the process starts before the node is deployed. Until then it has no keys to
+    // reload, so treat it as not running.
     if started::awaits_deployment(paths) {
         return Ok(None);
     }

@@ -7,10 +7,12 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// The size limit for the output. Ansible lists every variable once for each host of a fleet.
+/// The size limit for the output. It is high because the output of `ansible-inventory` repeats
+/// every variable for each host.
 pub(crate) const OUTPUT_BYTES_MAX: usize = 128 << 20;
 
-/// Why a program delivered no output. Each message follows the program's name.
+/// Why a program delivered no output. Each message completes a sentence that starts with the
+/// program's name.
 #[derive(Debug, Error)]
 pub(crate) enum CaptureError {
     #[error("is not installed")]

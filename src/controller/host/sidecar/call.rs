@@ -116,9 +116,11 @@ pub struct SidecarState {
     pub(crate) left: Vec<String>,
     /// The lines that `Task::Log` requested.
     pub(crate) log: Vec<String>,
-    /// The clusters among which the `paxos` command on the host chooses.
+    /// The names of all clusters that are installed on the host, which the host's `paxos` command
+    /// can connect to.
     pub installed_clusters: Vec<String>,
-    /// Always true after an inspection. Without it, `paxos-ctl` 0.6.0 refuses to stop the sidecar.
+    /// Always true after an inspection. The field exists for `paxos-ctl` 0.6.0, which refuses to
+    /// stop a sidecar unless the agent sets it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) supports_stop: bool,
     /// Whether the agent that inspected the sidecar understands `Task::Log`.

@@ -55,6 +55,7 @@ impl Report {
         let why = |line: &str| line.split_once(": ").map_or(line, |(_, why)| why).to_owned();
         let version = after("build_info{version=\"").and_then(|rest| rest.split('"').next());
         let labels = [(CERT, "certificate"), (CLIENT_CA, "client_ca"), (CLIENT_CRL, "client_crl")];
+        // A checksum of 0 is the metric's initial value, and means that no such file is loaded.
         let tls_checksums = labels.into_iter().filter_map(|(name, label)| {
             let value = after(&format!("etcd_file_checksum{{file=\"{label}\"}} "))?;
             Some((name.to_owned(), value.trim().parse().ok().filter(|checksum| *checksum != 0)?))

@@ -96,7 +96,7 @@ pub(crate) fn settings(
 }
 
 /// Returns whether the installed settings and the `wanted` settings agree on every value that
-/// requires a restart.
+/// requires a restart. The installed settings file must be the last element of `found.files`.
 pub(crate) fn can_reload_to(found: &HostState, wanted: &str) -> bool {
     let fixed = |bytes: &[u8]| {
         let loaded = Loaded::parse(bytes, &Environment::default());

@@ -109,9 +109,11 @@ impl Sidecar {
     /// must be valid, be issued for this sidecar, and be at least as new. `installed` holds the
     /// host's files.
     ///
-    /// A CA rotation keeps the dates of the certificates in its own copy of the keys directory, so
-    /// it may install an older one. That certificate replaces a local one whose CA is gone, if it
-    /// adds no permission.
+    /// An older certificate is accepted too, if the CA of the local certificate is no longer
+    /// trusted and the older one grants no additional permissions. This case arises when another
+    /// operator rotates the CA from a separate copy of the keys directory. The rotation reissues
+    /// the certificates in that copy with their original dates, which may be older than the local
+    /// certificate's.
     pub(crate) fn installed_successor(
         &self,
         keys: &ClusterKeys,

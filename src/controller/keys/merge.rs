@@ -57,7 +57,8 @@ impl<'a> Merge<'a> {
     /// Returns whether a host's bundle may supply the CAs for `role`.
     fn is_candidate(&self, bundle: &Bundle, role: CaRole) -> bool {
         let theirs = cas_of(bundle, role);
-        // A bundle that this copy signed for a revocation only repeats the local list of CAs.
+        // Ignore a bundle that this copy has signed in order to add a revocation. Its CAs were
+        // taken from the local bundle, so its higher epoch does not make them any newer.
         let is_own = theirs == cas_of(self.local, role)
             && (self.history.revocations.get(&bundle.epoch))
                 .is_some_and(|own| bundle.revocations.iter().any(|it| it.to_string() == *own));
@@ -90,8 +91,8 @@ impl<'a> Merge<'a> {
         }
 
         // The local list is newer than the hosts', and is accepted on two conditions. It must keep
-        // the hosts' signing CA. And each inherited CA must be known to a host, because a stolen
-        // root key may have introduced any other.
+        // the hosts' signing CA. And some host must list each CA in `inherited`, because a CA that
+        // no host lists may have been added with a stolen root key.
         let on_hosts = Vec::from_iter(self.hosts.iter().flat_map(|it| cas_of(it, role)));
         let signer = highest.ca_keys(role).next().map(fingerprint)?;
         (prints(&ours).contains(&signer) && inherited.is_subset(&prints(&on_hosts))).then_some(ours)

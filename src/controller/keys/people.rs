@@ -145,9 +145,12 @@ impl ClusterKeys {
     }
 
     /// Returns whether a person's next certificate needs a new key pair, because the key that this
-    /// directory generated is revoked. A revocation of the person's name counts too, because it may
-    /// come from another copy of the keys directory, which did not know this key. That rule does
-    /// not apply to a key in `plain_keys`, which logs in without a certificate.
+    /// directory generated is revoked.
+    ///
+    /// The key also counts as revoked if its certificate was revoked by name. That revocation may
+    /// have been signed in another copy of the keys directory, which did not know the key and so
+    /// could not revoke it. This rule does not apply to a key in `plain_keys`, which logs in
+    /// without a certificate.
     pub fn must_replace_key(&self, name: &str, plain_keys: &[ListedKey]) -> bool {
         let Some(key) = self.generated_key(name) else { return false };
         let certificate = read_certificate(&self.person_path(name, CERTIFICATE)).ok().flatten();

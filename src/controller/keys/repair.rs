@@ -131,7 +131,8 @@ impl Issuer {
         let is_other_key = self.keys.issued()?.iter().any(|it| it.key == print)
             || self.keys.past_signers()?.contains(print)
             || self.plain_keys.iter().any(|it| fingerprint(&it.key) == print)
-            // Only `keys revoke` and the like record a reason, and they refuse a root key.
+            // A recorded reason shows that a command such as `keys revoke` has revoked the key.
+            // Those commands refuse to revoke a root key.
             || self.keys.reason_of(revocation)?.is_some();
         Ok(!is_other_key)
     }

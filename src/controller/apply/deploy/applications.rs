@@ -41,8 +41,9 @@ pub fn change_of(cluster: &Cluster, name: &str, after: Option<String>) -> Option
 
 /// Returns the applications that an earlier run has certified, and that are not `listed`.
 ///
-/// An empty list removes nothing. The chart always lists at least its test application, but its
-/// hooks and operators run `k8s reconcile --prune` without any list.
+/// If `listed` is empty, no application counts as removed. An empty list means that the caller gave
+/// no list, as when an operator or a hook of the chart runs `k8s reconcile --prune`. The chart's
+/// own list is never empty, because it includes the chart's test application.
 pub fn removed(cluster: &Cluster, listed: &[Application]) -> Result<Vec<String>, Failure> {
     if listed.is_empty() {
         return Ok(Vec::new());
@@ -58,11 +59,13 @@ pub fn removed(cluster: &Cluster, listed: &[Application]) -> Result<Vec<String>,
 }
 
 /// Returns whether both the key and the last certificate of `name` are revoked, which is the result
-/// of `keys revoke`. Checking only the certificate is not enough: another copy of the keys
-/// directory also revokes it when reducing the permissions, but leaves the key valid.
+/// of `keys revoke`. Checking only the certificate is not enough. An operator with another copy of
+/// the keys directory may have reduced the application's permissions, which revokes the certificate
+/// but leaves the key valid.
 fn is_fully_revoked(cluster: &Cluster, keys: &ClusterKeys, name: &str) -> bool {
     let is_key_done = keys.generated_key(name).is_none_or(|key| {
-        // Revoking a name spares a key that the inventory lists under another name.
+        // A key that the inventory lists under another name is not revoked along with `name`, so do
+        // not require its revocation.
         let is_shared = cluster.plain_keys.iter().any(|it| it.key.key_data() == key.key_data());
         is_shared || keys.revokes(&key)
     });

@@ -60,9 +60,10 @@ impl KeyManager<'_> {
     /// Asks the leader first. If that fails, all other nodes are asked at once, and forward the
     /// command.
     fn publish_by(&self, keys: &ClusterKeys, nodes: &[&NodeSpec]) -> Result<(), String> {
-        // Trust revoked nodes too. A revoked leader may be the only node that can serve the
-        // command, and logging in to it gives it no access. Its claim to have published the bundle
-        // is not enough, however, so it is never the only node that is asked.
+        // Accept the host certificates of revoked nodes too, because a revoked leader may be the
+        // only node that can serve the command. Logging in to a revoked node gives that node no
+        // access. But it could falsely report success, so a revoked leader is asked together with
+        // all other nodes, instead of first.
         let client = NodeClient::new(keys, &self.cluster.topology.cluster);
         let client = client.map_err(|failure| failure.message)?.trusting(keys.host_ca_keys());
         let leader = leader(&client.query(nodes, QUERY_TIMEOUT)).ok_or("no leader is known")?;

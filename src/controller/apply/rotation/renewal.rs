@@ -115,8 +115,9 @@ impl KeyManager<'_> {
         let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
         let (mut issuer, report) = self.issuer()?;
-        // Load the CA keys before locking the hosts. A scheduled run does not know yet whether any
-        // node is due, so it loads the host and peer CAs later, if it needs them.
+        // Load the CA keys before locking the hosts, because loading may prompt for a passphrase. A
+        // scheduled run does not know yet whether any node is due, so it loads the host and peer
+        // CAs later, if it needs them.
         let signing = if is_scheduled { Signing::Operator } else { Signing::Nodes };
         issuer.prepare(signing)?;
         // If the local trust bundle and the hosts' bundles have diverged, their merge must be

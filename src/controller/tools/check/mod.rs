@@ -9,7 +9,7 @@
 //! | `look` | the host cannot be inspected | |
 //! | `clock` | skew > `CLOCK_FAIL` | skew > `CLOCK_WARN` |
 //! | `directory` | the data directory is unusable | |
-//! | `mount` | it is in memory | the file system is unsuitable, such as NFS |
+//! | `mount` | the data directory is in memory (see below) | unsuitable file system, e.g. NFS |
 //! | `space` | free bytes < `SPACE_FAIL_BYTES` | free bytes < `SPACE_WARN_BYTES` |
 //! | `space` | free inodes < `FILES_FAIL` | free inodes < `FILES_WARN` |
 //! | `sync` | fsync latency > `SYNC_FAIL` | fsync latency > `SYNC_WARN` |
@@ -18,6 +18,10 @@
 //! | `port` | the port is in use or cannot be bound | |
 //! | `cluster` | existing data is another cluster's, or conflicts with the state file | |
 //! | `link` | another host cannot log in to this host | the server's key cannot be verified |
+//!
+//! A data directory in memory, such as on tmpfs, fails the `mount` check only if the node's host is
+//! reached over SSH, and is neither `localhost` nor a loopback address (`NodeSpec::needs_disk`).
+//! For any other node, it causes a warning.
 //!
 //! [`preflight`] drives the check. On each host, the [agent](crate::host::agent) takes
 //! measurements and logs in to the other hosts. Pure functions then grade the results: [`machine`]

@@ -109,7 +109,8 @@ pub fn gather(cluster: &Cluster) -> Result<Status, Failure> {
         }
         Err(failure) => seen.failure = Some(failure),
     }
-    // A node whose files the login account cannot read still reports its own health.
+    // Do not report a node as installed elsewhere just because the login account cannot read its
+    // files. Such a node can still be queried, so show the health that it reports.
     seen.elsewhere.retain(|it| !matches!(it.place, Location::Mismatch(Mismatch::NoAccess(_))));
 
     let mut overview = overview(&cluster.topology, &seen);

@@ -292,7 +292,8 @@ fn is_are(names: &[&str]) -> String {
     }
 }
 
-/// Returns advice if nodes have different histories. Such nodes also report each other as down.
+/// Returns advice if nodes have different histories. It takes precedence over other advice, because
+/// such nodes also report each other as down, which looks like a network problem.
 fn history_advice(seen: &Observed) -> Option<String> {
     let mut statuses = seen.responses.values().flatten();
     let differ = statuses.any(|status| status.differing_history_slot.is_some());

@@ -59,8 +59,9 @@ impl Credentials {
 
 /// Returns a text that is equal for two certificates only if they belong to the same user.
 ///
-/// The cluster's own CA appends the serial number to the key ID. The nodes name a user of an
-/// external CA after that CA and the whole key ID.
+/// The text must stay the same across a renewal. For the cluster's own CA, it is therefore the key
+/// ID without the serial number that this CA appends. For an external CA, it consists of the CA's
+/// fingerprint and the whole key ID, from which the nodes also derive the user's name.
 fn user_of(certificate: &Certificate) -> String {
     let id = certificate.key_id();
     if is_company_user(certificate) {

@@ -29,7 +29,7 @@ impl Delegate {
         Delegate { subsystem: delegation.subsystem().into(), cached: Arc::default() }
     }
 
-    /// Returns a text that differs between users.
+    /// Returns the subsystem name. It includes the user's name, so it can serve as a per-user key.
     pub(super) fn subsystem(&self) -> Arc<str> {
         Arc::clone(&self.subsystem)
     }

@@ -252,10 +252,12 @@ impl Values {
         Ok(())
     }
 
-    /// Loads the empty variables that must not count as unset: those whose setting can keep
-    /// clients out. For `etcd_await_import`, the empty string is a valid prefix.
+    /// Loads certain environment variables that are set to the empty string. An empty variable
+    /// normally counts as unset. That would be unsafe for a setting that restricts access, and
+    /// wrong for `etcd_await_import`, where the empty string is a valid prefix.
     pub fn read_empty_variables(&mut self, is_empty: impl Fn(&str) -> bool) {
-        // These are not always used, so their own checks decide whether an empty value is an error.
+        // Unlike for `RESTRICTIONS`, an empty value is not always an error for these settings. The
+        // code that uses each of them decides.
         let others = ["etcd-client-cert-auth", "token-file", AWAIT_IMPORT];
         for flag in RESTRICTIONS.into_iter().chain(others) {
             let origin = format!("{VARIABLE}{}", flag.replace('-', "_").to_ascii_uppercase());

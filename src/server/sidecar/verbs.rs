@@ -294,6 +294,8 @@ impl Verbs {
     ) -> Result<u8, CommandError> {
         let shows_keys = request.verb.accesses_data();
         let batch = Batch::of(&self.cluster, &request);
+        // Set if the command is a delete that must be tracked until its outcome is known, because
+        // it could release a lock if it were applied late. See `locks::forwarded`.
         let mut delete = None;
         let starting = async {
             if shows_keys {
@@ -329,8 +331,9 @@ impl Verbs {
         }
     }
 
-    /// Makes later local reads at least as new as the output of a forwarded command. If its node
-    /// has failed, the revision of the next node is not enough, because that node may lag.
+    /// Makes later local reads at least as new as the output of a forwarded command. Normally it is
+    /// enough to ask the connected node for its revision. If the node that ran the command has
+    /// failed, its replacement may lag, so the revision is read through a quorum instead.
     async fn cover_output(&self, node_failed: bool) {
         let cluster = &self.cluster;
         if node_failed || keys::sync_revision_floor(cluster, FLOOR_SYNC_TIMEOUT).await.is_err() {

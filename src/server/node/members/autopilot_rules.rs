@@ -194,8 +194,9 @@ pub(crate) fn decide(
         return Err(IdleReason::Pause(name(configuration, dead), ago));
     }
     let learner = successor(view, dead, settings)?;
-    // If the dead acceptor is also a proposer, give the learner that role too. Otherwise each
-    // replacement would remove a proposer, until none was left.
+    // `to` lists the roles to add, so the promoted node stays a learner. If the dead acceptor is
+    // also a proposer, add that role too. Otherwise each replacement would remove a proposer, until
+    // none was left.
     let to = RoleSet { learner: false, ..roles };
     let change = MemberChange::Promote { name: name(configuration, learner), to };
     Ok(Replacement { dead, silent: silence, learner: Some(learner), change })

@@ -187,7 +187,8 @@ impl NodeStatus {
         }
     }
 
-    /// Returns whether this node is a member that knows a leader and can reach a learner.
+    /// Returns whether this node is a member that knows a leader and can reach a learner. This
+    /// stays true if the health is `NoQuorum` only because requests fail at this node.
     pub fn has_quorum(&self) -> bool {
         self.health != Health::NoQuorum || self.fails_with_leader
     }

@@ -140,6 +140,7 @@ impl Exchanges {
         let votes = |roles: &[RoleName]| roles.contains(&RoleName::Acceptor);
         let members = status.members.iter().map(|member| (member.id, votes(&member.roles)));
         self.core.set_members(members.collect());
+        // Report the new connections. Keep the peers that are not members yet for the next round.
         self.inbox.lock_linked().retain(|peer| !self.core.linked(*peer));
         self.core.report(report(&status, &self.listening));
         if let Some((partner, message)) = self.core.tick()

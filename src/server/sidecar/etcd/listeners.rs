@@ -101,6 +101,7 @@ async fn auth_method(
     Ok(match port.login.clone() {
         AuthSetting::None => None,
         AuthSetting::Token(file) => {
+            // Read the file once now, only to fail at startup if it is unusable.
             token::read(&file).await?;
             let token = Token::new(file, etcd);
             serving.spawn(token.clone().keep_reloading(etcd.stop.clone()));

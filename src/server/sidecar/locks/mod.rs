@@ -1,10 +1,12 @@
 //! Keeps locks safe when the sidecar's clients give up on requests.
 //!
-//! A client that locks again with the same lease uses the same key, so a late request of that
-//! client could undo a newer one.
+//! A client that locks again with the same lease uses the same key. A delayed write from its
+//! earlier attempt could therefore undo the new attempt. For example, a late delete could release
+//! the lock that the client has just acquired.
 //!
-//! * [`pending`] tracks the writes that can still be applied, and settles them before a request
-//!   that they must not overtake. [`steps`] decides which writes those are.
+//! * [`pending`] tracks the writes that can still be applied. Before a conflicting request is sent,
+//!   it makes sure that they have either been applied or never will be. [`steps`] decides which
+//!   writes conflict.
 //! * [`forwarded`] does the same for the commands that the sidecar passes to a node as text.
 //! * This file runs a client's request for a lock, and removes its key from the queue afterwards.
 
@@ -87,7 +89,8 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Removes the key from the queue if `take` has left it there without the lock. The caller must
-    /// hold the request's permit until this returns.
+    /// hold the request's permit until this returns, so that a client that cancels many requests
+    /// cannot start an unlimited number of these cleanups.
     pub(super) async fn finish(mut self, client: &dyn KvClient) {
         tokio::select! {
             biased;

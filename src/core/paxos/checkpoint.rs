@@ -138,6 +138,7 @@ impl Summary {
             }
             Record::Voter(generation) => {
                 (checkpoint.generation, checkpoint.fenced) = (Some(*generation), false);
+                // The new generation is not bound by the old generation's promise.
                 checkpoint.promised = Ballot::ZERO;
             }
             Record::Fenced => checkpoint.fenced = true,

@@ -29,8 +29,9 @@
 //! * The leader cannot commit anything, because both its disk and some of its links have failed. A
 //!   transfer cannot make this worse, and the successor may reach more acceptors.
 //!
-//! In the second case, the leader may even pick a successor from which it receives nothing. So may
-//! a leader that is *cut off*, which means that large messages from a quorum do not reach it.
+//! In the second case, the leader may even pick a successor from which it receives nothing. A
+//! leader that is *cut off*, meaning that large messages from a quorum do not reach it, may also
+//! pick such a successor.
 
 use super::ballot::{NodeId, Slot};
 use super::configuration::{Configuration, Configurations};

@@ -140,7 +140,8 @@ impl<E: Engine> Writer<'_, E> {
                 checked.map(|()| self.compact(*revision)).map(|()| written(*revision))
             }
             Request::Begin => {
-                // Advance the revision only if the history is empty.
+                // Move a new store to revision 1, at which etcd starts. More generally, advance the
+                // revision without changing a key, but only while the history is empty.
                 if self.meta.revision <= self.oldest {
                     self.meta.revision += 1;
                 }

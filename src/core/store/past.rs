@@ -241,6 +241,8 @@ impl<'a> Selection<'a> {
         self.items.push(item);
         let is_trim_due = self.items.len() >= 2 * self.kept + SPARE_ITEMS
             || self.new_key_bytes >= SPARE_KEY_BYTES;
+        // The first trim (`kept == 0`) runs as soon as the response overflows. It sets `more`,
+        // which lets a scan in key order stop early.
         if is_full && (is_trim_due || self.kept == 0) {
             self.trim();
         }

@@ -10,12 +10,12 @@
 //!
 //! | below | rule | where |
 //! |---|---|---|
-//! | 2 | request IDs are dropped by count, and their age rows have no time | `sessions` |
+//! | 2 | request IDs are dropped by count, and their time of use is not stored | `sessions` |
 //! | 3 | earlier trust bundles are kept in memory, and not in rows | `bundles`, `writer` |
 //! | 3 | no snapshot is taken | `node::snapshots::{schedule, repair}` |
-//! | 4 | there is no history, and no request ID names a session | `machine`, `sessions` |
+//! | 4 | there is no history, and request IDs cannot refer to sessions | `machine`, `sessions` |
 //! | 4 | revision jumps are ignored | `upkeep` |
-//! | 4 | entries have no marks, so no entry is void | `order`, `node::state::applied` |
+//! | 4 | an old leader's late entries are applied, not ignored | `order`, `node::state::applied` |
 //! | 4 | snapshots are due sooner, and never on request | `node::snapshots::schedule` |
 //! | 4 | a snapshot file has no history and no time | `disk::snapshots::file` |
 //! | 5 | outcomes are stored with the earlier codes | `outcome::code` |
@@ -65,7 +65,8 @@ pub const SERVING_VERSION: u16 = 7;
 /// The store refuses a delayed write if it may have dropped that write's request ID.
 pub const LATE_WRITES_VERSION: u16 = 8;
 
-/// The store keeps only the last few trust bundles, and those that link root keys.
+/// The store keeps only the last few trust bundles, and each bundle that replaced the root key. A
+/// node that still trusts the old root key needs such a bundle to verify the later ones.
 pub const FEW_BUNDLES_VERSION: u16 = 8;
 
 /// The highest cluster version that this release supports.

@@ -65,8 +65,8 @@ pub struct LeaseHolder {
     pub user: Option<String>,
     /// The holder's unverified description of itself. It is shown to the same clients as `user`.
     pub note: Option<String>,
-    /// If `user` names a sidecar, the user on whose behalf the sidecar acted. This field is not
-    /// sent in binary responses.
+    /// If `user` names a sidecar, the user on whose behalf the sidecar acted. Responses in the
+    /// clients' RPC protocol omit this field.
     pub login: Option<String>,
 }
 

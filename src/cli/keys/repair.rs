@@ -30,7 +30,8 @@ impl KeysCommand<'_> {
             Format::Json => {}
         }
         if !yes {
-            // Others may use the keys directory and the hosts while the operator reads the plan.
+            // Release the lock, so that other commands are not blocked while the operator reads the
+            // plan. They may change the trust bundle in that time, so plan again afterwards.
             drop(issuer);
             confirm()?;
             issuer = manager.open_issuer()?;

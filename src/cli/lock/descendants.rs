@@ -82,8 +82,9 @@ impl Descendants {
 
     /// Returns whether all processes of `scope` have exited. Only their adopter may call this.
     ///
-    /// A process that forks and exits while the table is read can hide its child. The adopter does
-    /// not reap in the meantime, so such a process is still found as a zombie.
+    /// If a process forks and exits while the process table is read, its child may be missed. The
+    /// result is still correct in the adopter, which reaps no process during this call. The exited
+    /// parent is therefore found as a zombie, and the function returns false.
     pub(super) fn are_gone(&mut self, scope: Scope) -> bool {
         self.has_group_gone() && self.find(scope, &Process::all()).is_empty()
     }

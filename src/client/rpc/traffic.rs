@@ -41,10 +41,13 @@ impl Traffic {
         self.arriving.filter(|(_, at)| now < *at + GRACE).map(|(id, _)| id)
     }
 
-    /// Returns whether a slow link explains why the call `id` has no response yet: its response or
-    /// an earlier one is arriving, or its request may still be uploading. Responses to later calls
-    /// do not count, because a stalled node still serves local reads. The exception is `ahead`, the
-    /// response that was already arriving when the call was first due.
+    /// Returns whether a slow link explains why the call `id` has no response yet. That is the case
+    /// if its request may still be uploading, or if the response to this call or to an earlier call
+    /// is arriving.
+    ///
+    /// Responses to later calls do not count, because a stalled node still serves local reads. The
+    /// exception is the response with the id `ahead`, which was already arriving when the call `id`
+    /// was first checked for being late.
     pub(super) fn delays(&self, id: u64, ahead: u64, now: Instant) -> bool {
         let is_downloading =
             self.arriving(now).is_some_and(|arriving| arriving <= id || arriving == ahead);

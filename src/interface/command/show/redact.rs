@@ -50,7 +50,8 @@ pub fn without_private_keys(text: &str) -> Cow<'_, str> {
 }
 
 /// Returns whether a short run of base64 characters looks like a piece of a key that was wrapped or
-/// split. Unlike a word, it mixes capitals after its first character with other characters.
+/// split. It does if it has a capital letter after its first character, but is not all capitals.
+/// For example, `b3BlbnNz` matches, but `Error` and `BEGIN` do not.
 fn is_fragment(run: &str) -> bool {
     run.chars().skip(1).any(|c| c.is_ascii_uppercase()) && !run.chars().all(char::is_uppercase)
 }

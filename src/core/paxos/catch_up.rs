@@ -86,8 +86,9 @@ pub(super) struct CatchUp {
     /// Like `silent`, but not reset when a request is retried. It is reset only when a chunk
     /// arrives, or when a new request follows a complete response.
     quiet: u32,
-    /// The longest silence before a recent chunk, in ticks. The time during which data arrived is
-    /// left out, or else the node would wait that long for a response that has been lost.
+    /// The longest silence before a recent chunk, in ticks. The fetch timeout grows with this
+    /// value. Ticks during which data was arriving do not count. Otherwise, after one slow
+    /// transfer, the node would wait just as long for a response that has been lost.
     chunk_ticks: u32,
     /// The peers that have been slow during the current catch-up, each with the number of ticks
     /// that it takes to deliver a chunk.

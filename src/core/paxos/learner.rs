@@ -39,7 +39,9 @@ pub(super) const FETCH_BYTES_MAX: usize = 1 << 20;
 const AHEAD_WINDOWS_MAX: u64 = 4;
 
 /// The maximum total size of the proposals kept for slots above the chosen prefix. A proposal that
-/// does not fit is discarded, and the entry is fetched from a peer once its slot is chosen.
+/// does not fit is discarded, and the entry is fetched from a peer once its slot is chosen. The
+/// proposal for the slot directly after the prefix is exempt, because no later slot can be
+/// delivered before that one.
 const PROPOSAL_BYTES_MAX: usize = 256 << 20;
 
 /// Votes of one ballot for one slot.

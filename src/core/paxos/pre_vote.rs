@@ -26,8 +26,9 @@ impl<V: Value> Replica<V> {
     }
 
     /// Returns whether this node should report, in a pre-vote response, that it can write a promise
-    /// to disk. It normally does so even if its disk is stalled, because the candidate can wait.
-    /// The exception is a leadership transfer: the successor must be able to win without this disk.
+    /// to disk. It never does so if its disk is full. If the disk is only stalled, it normally
+    /// does, because the candidate can wait. The exception is a leader that is transferring its
+    /// leadership: the successor must be able to win without the stalled disk.
     fn can_promise(&self) -> bool {
         let transfers = self.proposer.as_ref().is_some_and(Proposer::is_transferring);
         match self.disk {

@@ -60,6 +60,7 @@ impl TermTracker {
 
     /// Records the next entry, and returns whether it takes effect.
     pub fn observe(&mut self, mark: Option<Mark>, upkeep: Option<Upkeep>) -> EntryValidity {
+        // A `RevisionJump` entry follows a recovery from quorum loss, so forget the highest term.
         if matches!(upkeep, Some(Upkeep::RevisionJump(_))) {
             *self = TermTracker::default();
         }

@@ -64,7 +64,8 @@ impl Reported {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(in crate::paxos) struct Wait<V> {
     risk: RollbackRisk,
-    /// The ballot that the peers must promise before they report, once it has been chosen.
+    /// The ballot that the peers must promise before they report. It is `None` during the first
+    /// round of requests.
     seal: Option<Ballot>,
     reports: BTreeMap<NodeId, Reported>,
     /// The connected peers that run a release without these reports.
@@ -257,7 +258,8 @@ impl<V: Value> Replica<V> {
     /// first, so the first request usually gets no response, and the peer's retry does.
     fn promise_seal(&mut self, seal: Ballot, effects: &mut Effects<V>) -> bool {
         if let Some(wait) = &mut self.wait {
-            // The log refuses a vote below its promise, so the seal is adopted after the votes.
+            // This node is waiting too, so it only remembers the seal for now. `adopt` logs the
+            // promise after the reported votes, because the log refuses a vote below its promise.
             wait.promised = wait.promised.max(seal);
             return true;
         }

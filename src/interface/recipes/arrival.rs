@@ -84,7 +84,8 @@ impl<'a> JoinAttempts<'a> {
     }
 
     /// Revokes the lease of an attempt whose outcome is unknown, which also removes its key from
-    /// the queue. Returns a lease whose key may stay in the queue until the lease expires.
+    /// the queue. If this lease or an earlier one could not be revoked, returns its ID. The key of
+    /// that lease may stay in the queue until the lease expires.
     pub(super) async fn withdraw(self, cluster: &dyn KvClient) -> Option<LeaseId> {
         let Some(id) = self.pending_lease else { return self.unrevoked };
         // The request that creates the lease may still be queued on the node. The revocation must

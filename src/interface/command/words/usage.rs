@@ -151,8 +151,9 @@ pub(super) enum Reader {
     Server,
 }
 
-/// The flags that cannot be used with a program. With one of them, the local command also accepts
-/// `--` before the operands. The Python client depends on that when it logs in to a host's sshd.
+/// The flags that cannot be used with a program. If one of them is given, `--` cannot introduce a
+/// program, so the local command also accepts `--` before the operands. The Python client depends
+/// on that when it logs in to a host's sshd.
 const WITHOUT_PROGRAM: [&str; 6] =
     ["--lease", "--show", "--observe", "--progress", "--from-revision", "--prev"];
 

@@ -37,8 +37,9 @@ prompted=
 read -r finished || end "$1"
 [ "$prompted" ]"#;
 
-/// The argument of GNU's `env` that lets the kernel stop a command. Within `$(…)`, an interactive
-/// shell ignores these signals, and its descendants inherit that.
+/// The argument that makes GNU's `env` restore the default action of SIGTTIN and SIGTTOU, so that
+/// the kernel stops a background login that tries to prompt. This is needed within `$(…)`, where an
+/// interactive shell ignores these signals, and its descendants inherit that setting.
 const STOPPABLE: &str = "--default-signal=TTIN,TTOU";
 
 /// Whether some login of this process owns the terminal.

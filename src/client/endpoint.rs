@@ -107,9 +107,12 @@ impl NodeEndpoint {
     #[doc(hidden)]
     pub fn forces_command(&self) -> bool {
         let NodeEndpoint::Node(node) = self else { return false };
-        // A fallback identity (in `node.others`) that lets the ssh-agent supply any certificate
-        // cannot change the result, so skip it. Such a fallback offers a `force-command`
-        // certificate only if the primary identity, `node.identity`, may force a command too.
+        // Skip each fallback identity (in `node.others`) that uses the ssh-agent without a
+        // configured certificate. `may_force_command` is always true for such an identity, because
+        // the agent could hold any certificate. Skipping it is safe, because the login code in
+        // `transport::client` does not offer the agent's `force-command` certificates for a
+        // fallback unless the primary identity, `node.identity`, may force a command. In that case,
+        // the primary identity already makes the result true.
         let is_known =
             |it: &&ClientIdentity| !matches!(it, ClientIdentity::Agent { certificate: None, .. });
         node.others

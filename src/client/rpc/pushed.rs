@@ -193,7 +193,8 @@ impl BusyWatches {
         let is_kept = if let Some(call) = watch.waiter(waiting) {
             watch.deliver(result, call)
         } else if result.is_err() {
-            // The error may be outdated by the time of the next poll, so let that poll ask again.
+            // No call is waiting, so discard the error but keep the watch. The error may be
+            // outdated by the time of the next poll, which can send a new request.
             true
         } else {
             let events = events_of(&result).map_or(0, |page| page.events.len());

@@ -134,7 +134,9 @@ pub(super) fn dispatch_responses(
         let result = result.map_err(|failure| RpcError::Failed(failure.received()));
         let state = &mut *shared.lock();
         state.traffic.on_response(id);
-        // The call is missing from `waiting` if it has timed out or was cancelled.
+        // A watch poll that can get several responses is handled by `watches`. Any other response
+        // goes to its call in `waiting`, or is discarded if that call has timed out or was
+        // cancelled.
         if let Some(watcher) = state.watches.watcher_of(id) {
             state.watches.receive(watcher, result, &frame.body, &mut state.waiting);
         } else if let Some(waiting) = state.waiting.get_mut(&id) {

@@ -326,8 +326,9 @@ impl Http {
         Ok(with_header(tagged(response, revision), header::VARY, "Accept"))
     }
 
-    /// Sends a request, and returns its whole result with the memory for rendering it. `guarded` is
-    /// the key of a write that has an `If-Match` or `If-None-Match` header.
+    /// Sends a request, and returns its whole result, together with any memory that was reserved
+    /// for rendering the result. `guarded` is the key of a write that has an `If-Match` or
+    /// `If-None-Match` header.
     async fn execute(
         &self,
         mut call: data::ClientRequest,

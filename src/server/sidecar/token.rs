@@ -54,8 +54,9 @@ pub async fn check(file: &Path, authorization: Option<&[u8]>) -> Result<(), Fail
     }
 }
 
-/// Returns an error as soon as `file` holds another token than the `Authorization` header. An
-/// unreadable file does not count, because the file may be in the middle of being rewritten.
+/// Waits until the token in `file` no longer matches the `Authorization` header, and then returns
+/// the `denied` error. If the file is unreadable, the wait continues, because the file may be in
+/// the middle of being rewritten.
 pub(super) async fn replaced(file: PathBuf, authorization: Vec<u8>) -> Failure {
     loop {
         tokio::time::sleep(RECHECK_INTERVAL).await;

@@ -23,7 +23,9 @@ pub struct LogMetrics {
     pub bytes: Gauge,
     /// 1 while the disk is full.
     pub disk_full: Gauge,
-    /// The number of entries that a peer requested but that could not be read from disk.
+    /// How often the log was found to be unreadable. This counts reads of entries that failed
+    /// because of damage, damage found by the scrubber (the background check of the segment files),
+    /// and each time that the log's directory is found to have gone missing.
     pub unreadable: Counter,
 }
 

@@ -204,9 +204,9 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
         let is_shown = |key: &Bytes| key.starts_with(prefix) && access.may_read(key);
         for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
             queues.entry(name.to_vec()).or_default().push((key.clone(), lease.id));
-            // A lock's key has a lease ID in its name, and is normally attached to that lease. The
-            // exception is `paxos lock --at-least`, which attaches the key to a new lease without
-            // renaming it.
+            // List the lock only if the key is attached to the lease whose ID is in the key's name,
+            // as a lock's keys normally are. The exception is `paxos lock --at-least`, which
+            // attaches the key to a new lease without renaming it.
             if is_shown(key) && (id == lease.id || store.is_carried_over(lease.id)) {
                 names.insert(name.to_vec());
             }

@@ -106,7 +106,9 @@ impl Entries {
                         Err(_) if self.shared.is_dropped(slot) => break,
                         Err(error) => {
                             if error.as_obstacle().is_some() {
-                                // Whoever asked for the entry repeats the request.
+                                // The error does not indicate damage: the process may only lack a
+                                // file descriptor, for example. The node that asked for the entry
+                                // repeats its request.
                                 throttled!(warn, %error, "cannot read an entry of the log now");
                             } else {
                                 let (segment, _offset) = location.in_file();

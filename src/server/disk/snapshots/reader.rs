@@ -103,7 +103,8 @@ pub enum SnapshotError {
 }
 
 impl SnapshotError {
-    /// Returns whether the error says nothing about the file, so that a later attempt may succeed.
+    /// Returns whether this is an I/O error that does not indicate a damaged file, such as a lack
+    /// of file descriptors. A later attempt may then succeed.
     pub(super) fn is_obstacle(&self) -> bool {
         matches!(self, Self::Io { source, .. } if !is_damage(source))
     }

@@ -53,7 +53,8 @@ pub(super) const RESPONSE: u8 = 81;
 pub(super) const GET_TIME: u8 = 46;
 pub(super) const TIME: u8 = 47;
 
-/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], and the four kinds above.
+/// This module decodes the kinds from `FIRST_KIND` to [`LAST_KIND`], and also `REQUEST`,
+/// `RESPONSE`, `GET_TIME` and `TIME`.
 pub(super) const FIRST_KIND: u8 = GET_OUTCOMES;
 pub(super) const LAST_KIND: u8 = KEEP;
 
@@ -177,7 +178,9 @@ pub enum StoreAnswer {
     Time(TimeReport),
 }
 
-/// What a node without a log needs to know about a learner's store in order to date writes.
+/// What a node without a log needs to know in order to give each write a *date*: a lower bound on
+/// when the write was sent. The store uses the date to refuse a write that was delayed for too long
+/// (see `node::state::arrivals`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TimeReport {
     /// The replicated time.

@@ -66,7 +66,8 @@ pub(super) async fn write_output(
                 break EXIT_UNREAD;
             }
             written += length;
-            // A direct write would disturb the reserve's probes, so hold the shortcut meanwhile.
+            // Keep the shortcut blocked while `reserve` is testing whether the client still reads.
+            // No other writer may use the SSH window during that test.
             let is_probing = reserve.as_ref().is_some_and(WindowReserve::is_probing);
             if !is_probing && let Some(shortcut) = shortcut {
                 shortcut.release(std::mem::take(&mut written));

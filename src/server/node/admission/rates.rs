@@ -72,6 +72,7 @@ impl Rates {
     pub(super) fn charge(&mut self, tenant: &Tenant, request: &Request, work: u64, now: Duration) {
         // Each key that the request writes counts as one write, and every request as at least one.
         let mut keys = 0;
+        // The keys of a permission check do not count, because its writes are never executed.
         if !matches!(request, Request::Txn { txn, .. } if txn.is_permission_check()) {
             request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));
         }

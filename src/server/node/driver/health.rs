@@ -138,7 +138,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.update_readiness();
         self.condition.is_log_damaged = self.snapshots.is_log_damaged();
         self.condition.pending_requests = self.pending();
-        // Leadership can move back to this node only while the nodes are measuring their links.
+        // A leader that stepped down because its links were slow retests them, but only if it could
+        // get the leadership back. That is possible only while the nodes are running a *survey*, in
+        // which they measure their links.
         let may_return = self.survey.is_active(self.now());
         let link_rate =
             self.link_test.tick(may_return, &self.service, &self.node, &mut self.network);

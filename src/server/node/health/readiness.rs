@@ -137,8 +137,9 @@ impl Readiness {
 
         let was_failing = self.reads_fail.is_some();
         let outage = service.outage(now).or(service.late_read(was_failing, now));
-        // Slow reads do not make the node unready if load explains them, unless the probe had to
-        // wait for the leader.
+        // The node checks its health with reads of its own. If those are slow because of load that
+        // delays all nodes, the node stays ready. Load is not accepted as the cause if such a read
+        // had to wait for the leader's confirmation.
         self.reads_fail = match outage {
             Some(length) if service.awaits_leader() || !waits_for_load(node, network) => {
                 Some(Unready::ReadsFail(length.as_secs()))

@@ -76,7 +76,8 @@ impl HeldRequests {
         self.waiting.insert(self.arrived, Held { request, until });
     }
 
-    /// Removes and returns all requests if the cluster has been raised.
+    /// Removes and returns the held requests once the cluster has reached `SERVING_VERSION`.
+    /// Requests that have waited too long are failed instead.
     pub(crate) fn release(&mut self, node: &Node<impl World>) -> Vec<HeldRequest> {
         if self.waiting.is_empty() || !node.applied.is_raised() {
             return Vec::new();

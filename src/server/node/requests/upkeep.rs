@@ -65,6 +65,8 @@ impl UpkeepTimer {
     /// Proposes the entries that are due. Called on each tick of the driver.
     pub(crate) fn tick(&mut self, needs: Needs, node: &mut Node<impl World>) {
         let Needs { history, is_urgent, needs_memory_of_ids } = needs;
+        // Propose nothing until the cluster has reached `SERVING_VERSION`, the lowest cluster
+        // version at which nodes accept writes (see `node::raise`).
         if !node.applied.is_raised() {
             return;
         }

@@ -45,9 +45,10 @@ impl Difference {
 /// The result of the comparisons with one peer.
 #[derive(Default)]
 pub(super) struct PeerHistory {
-    /// This node's last slot when the peer connected, began to use `ballot`, or took over from
-    /// another peer as the source of entries. This node got the slots up to here elsewhere, so the
-    /// peer's own entries for them must be compared.
+    /// The last slot that has to be compared with the peer. It is set to this node's last slot
+    /// whenever the peer connects, begins to use a new ballot, or replaces another peer as the
+    /// source of entries. This node got its entries up to that slot from elsewhere, so the peer's
+    /// entries may differ from them.
     met_at: Slot,
     /// The highest ballot under which the peer has campaigned or led.
     ballot: Ballot,

@@ -273,6 +273,9 @@ async fn handle(
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, !> {
     let version = request.version();
+    // To find out whether an HTTP/1 client has disconnected or only closed its sending side, `peer`
+    // writes *filler* bytes, which do not change the meaning of the response. Which bytes are
+    // harmless depends on how much of the response has been sent.
     let is_http1 = version != Version::HTTP_2;
     if is_http1 {
         peer.set_filler(Some(Filler::StatusLine));

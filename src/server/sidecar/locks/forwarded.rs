@@ -226,7 +226,9 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// Returns whether a response reports an unknown outcome. Such a response is never cut off.
+/// Returns whether a response reports an unknown outcome. `observe` keeps only the beginning of a
+/// very long response, for which this returns false. That is correct, because an error response is
+/// short.
 fn is_unknown(response: &[u8]) -> bool {
     #[derive(Deserialize)]
     struct Failed {

@@ -132,8 +132,9 @@ pub(crate) fn awaits_deployment(paths: &NodePaths) -> bool {
     paths.layout == Layout::Image && !has_log()
 }
 
-/// Returns whether the directory of the node's write-ahead log contains any files. Fails without
-/// permission to look, because the log may then be intact.
+/// Returns whether the directory of the node's write-ahead log contains any files. Fails if access
+/// to the directory is denied, because an intact log must not be reported as missing. Any other
+/// error counts as having no log.
 pub(crate) fn has_log(paths: &NodePaths, directory: &Confined) -> io::Result<bool> {
     let has_files = match paths.layout {
         // Follow symlinks, because the user may have linked the log directory to another disk.

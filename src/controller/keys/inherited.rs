@@ -74,9 +74,10 @@ pub fn bundles_in_folder(cluster: ClusterId, folder: &Path) -> Vec<Bundle> {
     all.filter(|keys| keys.cluster_id() == cluster).map(|keys| keys.bundle).collect()
 }
 
-/// Returns a new revocation for each name on whose last revocation the bundles disagree. That is
-/// the case if the name's last line in `merged` is not its last line in an `old` bundle that has
-/// it.
+/// Returns a new revocation for each person or application (a *name*) whose revocations are ordered
+/// differently in different bundles. Each revocation is one line of a bundle. A name is affected if
+/// its last line in `merged` is followed, in one of the `old` bundles, by another line for the same
+/// name.
 ///
 /// Nodes enforce only a name's last line. Without the new revocation, a forged bundle could undo a
 /// revocation by moving an earlier line to the end.

@@ -21,7 +21,8 @@ use std::fmt;
 /// Evidence that a host has keys with which the local keys directory cannot catch up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Newer {
-    /// The host's trust bundle has changed since the local bundle caught up.
+    /// The host's trust bundle has changes that the local bundle lacks, because it was changed
+    /// after this keys directory caught up with the hosts.
     Bundle {
         /// The epoch of the host's bundle.
         there: u64,

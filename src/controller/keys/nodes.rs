@@ -185,8 +185,9 @@ impl ClusterKeys {
         Ok(files)
     }
 
-    /// Like [`ClusterKeys::credentials`], for a host that has the files `found`. Another copy of
-    /// the keys directory may have installed better certificates there, and those are kept.
+    /// Like [`ClusterKeys::credentials`], for a host that has the files `found`. Each operator may
+    /// have a separate copy of the keys directory. If another operator has installed better
+    /// certificates on the host (see `best_certificates`), those are kept.
     pub(crate) fn credentials_for(
         &self,
         name: &str,

@@ -4,8 +4,8 @@
 //!
 //! A definite mismatch is an error. In doubtful cases, the operator must confirm with
 //! `--confirm NAME:MARK`, where the *mark* is a short fingerprint of the root key. A case is
-//! doubtful if a host cannot be inspected, or if it holds a cluster with the same name but
-//! different keys.
+//! doubtful if a member may still exist at a location that is not in the inventory, or if a host
+//! holds a cluster with the same name but different keys.
 
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;

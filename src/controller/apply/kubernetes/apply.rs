@@ -103,9 +103,9 @@ fn reason(stderr: &str, object: &Value) -> String {
     lines[lines.len().saturating_sub(REASON_LINES)..].join("\n")
 }
 
-/// Redacts the text between the outermost brackets of a line. If there is no opening bracket, the
-/// redaction begins at the start of the line. If there is no closing bracket, it extends to the end
-/// of the line.
+/// Redacts the text between the outermost brackets of a line. If the first bracket is a closing
+/// one, the redaction begins at the start of the line. If there is no closing bracket, it extends
+/// to the end of the line.
 fn without_objects(line: &str) -> String {
     let first_open = line.find(['{', '[']);
     let last_close = line.rfind(['}', ']']);

@@ -17,8 +17,8 @@ const OPTIONS: [(&str, &str); 3] = [
 /// default, because an option was omitted. `given` holds the image, the memory and the storage from
 /// the command line.
 ///
-/// The installed values are not simply kept, because they may come from a Kustomize overlay, and
-/// then do not belong in the base.
+/// The installed values are not simply kept, because they may come from a Kustomize overlay. Such
+/// values do not belong in the rendered manifests, which are the base that the overlay modifies.
 pub fn must_not_reset(
     cluster: &Cluster,
     rendered: &[Value],

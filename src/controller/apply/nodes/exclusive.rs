@@ -154,7 +154,8 @@ impl ClusterLock {
         self.stop_sender = Some(stop_sender);
         self.renewer = Some(std::thread::spawn(move || {
             while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(RENEW_EVERY) {
-                // Ignore errors. If a lock is lost, the next change on that host fails.
+                // Ignore errors. If the lock of an SSH host is lost, the next change on that host
+                // fails.
                 in_parallel(&all_paths, |paths| host.renew(paths).is_ok());
             }
         }));

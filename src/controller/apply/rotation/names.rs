@@ -2,8 +2,9 @@
 //! sidecar to which certificates are issued. Each operator may have a separate copy of the keys
 //! directory, so this copy may not know all certificates of a name.
 //!
-//! Each node's host keeps the certificate that `keys issue` last signed for a name. The node does
-//! not read it. A host cannot forge such a record, because it is signed by the operator CA.
+//! Each node's host keeps the certificate that `keys issue` last signed for a name. That file is
+//! the name's *record*, and the node itself does not read it. A host cannot forge a record, because
+//! the certificate is signed by the operator CA.
 
 use super::commands::{KeyManager, Signing};
 use crate::desired::NodeSpec;

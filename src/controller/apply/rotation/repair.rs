@@ -93,8 +93,9 @@ impl KeyManager<'_> {
         let mut trust = issuer.plan_repair(&verified)?;
 
         // Examine the bundles that did not verify. `retired` collects those that a revoked root key
-        // has signed. `ahead` collects the nodes which claim that the root key was replaced. These
-        // nodes keep their bundle.
+        // has signed. `ahead` collects the nodes with a bundle which claims that this directory's
+        // root key was replaced, although no verified bundle lists the new key. These nodes are not
+        // reset.
         let mut retired = Vec::new();
         let mut ahead = Vec::new();
         let mut reset = Vec::new();

@@ -20,7 +20,9 @@
 //! therefore match the plan.
 //!
 //! A node must never drop a CA that another node still needs, and two nodes must never be
-//! disconnected at once. The checks in [`proof`](super::proof) ensure this.
+//! disconnected at once. The checks in [`proof`](super::proof) ensure this. As an exception, all
+//! nodes drop the new CA at once in the rollback of a cluster that has no leader (see
+//! `drop_order`).
 
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};

@@ -156,6 +156,8 @@ impl Login {
     /// The test opens a new SSH connection. Over a shared (`ControlMaster`) connection, `ssh` would
     /// not print why the forwarding failed.
     pub(crate) fn forbids_forwarding(&self, port: u16) -> bool {
+        // The user's ssh configuration sends this login to a node instead of the host's sshd, and a
+        // node never forwards connections.
         if self.node_alias().is_some() {
             return true;
         }

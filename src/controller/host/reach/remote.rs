@@ -281,7 +281,9 @@ impl RemoteHost {
     /// Records a lock so that it is reacquired after reconnecting. `was_held` is false if the lock
     /// could not actually be taken yet, because the host has no agent to write the lock file.
     fn record_lock(&self, paths: &NodePaths, holder: &LockOwner, was_held: bool) {
-        // Clear `force`, so that reconnecting never takes the lock from another controller.
+        // Clear `force`, so that reconnecting never takes the lock from another controller. Once
+        // this run has held the lock, set `comes_again`. The host then refuses the lock if another
+        // controller has held it in the meantime.
         let comes_again = holder.comes_again || was_held;
         let recorded = LockOwner { force: false, comes_again, ..holder.clone() };
         self.holders().insert(paths.directory.clone(), (paths.clone(), recorded));

@@ -155,7 +155,7 @@ pub(super) fn note_other_clusters(cluster: &Cluster, facts: &Facts, plan: &mut P
     let is_new = |node: &&NodeSpec| {
         facts.nodes.get(&node.name).is_some_and(|it| !it.log && it.unreachable.is_none())
     };
-    // `paxos` finds only the nodes that are installed in the default locations.
+    // `paxos` finds only system-wide nodes, and nodes in the user's default state directory.
     let is_searched = |node: &&NodeSpec| {
         matches!(node.layout, Layout::System { .. })
             || node.data_dir.starts_with(state_directory().join("paxos"))

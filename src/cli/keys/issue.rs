@@ -113,8 +113,9 @@ impl Issue {
 
 /// Runs `keys issue`.
 ///
-/// If an earlier certificate of the name allows more than the new one, the command *narrows* the
-/// name: it also revokes the earlier certificates, and delivers that revocation to the nodes.
+/// A *name* identifies a person or an application. If an earlier certificate for the same name
+/// allows more than the new one, the command *narrows* the name's permissions: it also revokes the
+/// earlier certificates, and delivers that revocation to the nodes.
 pub(super) fn issue(
     cluster: &Cluster,
     wanted: &Issue,

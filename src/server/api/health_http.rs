@@ -29,8 +29,8 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// connections each.
 const CONNECTIONS_MAX: u64 = 256;
 
-/// The server uses at most one of the process's file descriptors in this many, so that its clients
-/// cannot keep peers and SSH clients from connecting.
+/// The server uses at most `1 / DESCRIPTORS_ONE_IN` of the process's file descriptors, so that its
+/// clients cannot keep peers and SSH clients from connecting.
 const DESCRIPTORS_ONE_IN: u64 = 8;
 
 /// The OpenMetrics media type, as Prometheus sends it in `Accept`.

@@ -166,8 +166,10 @@ impl Budget {
 
 /// Fetches the rest of a response from [`Budget::send`] if the node has truncated it.
 ///
-/// The caller must still hold the response's `Charge`. The charge for a truncated response fills
-/// most of its account, which keeps other large responses waiting in the meantime.
+/// The fetched data is not charged to any account, so the caller must keep the `Charge` from `send`
+/// until this function returns. That charge is what limits how many responses are completed at the
+/// same time: a truncated response is large, so its charge uses much of the `responses` account,
+/// and other large responses wait while that account is full.
 pub(super) async fn complete(
     cluster: &Cluster,
     request: &Request,

@@ -117,6 +117,8 @@ pub(super) async fn serve(
         let mut out = Vec::new();
         rpc::put_response(id, result.as_ref().map(|(response, _)| response), &mut out);
         let chunks = unread.hold_in_chunks(&out.into());
+        // Free the request, the response and their memory reservations before waiting for the
+        // client to read. Only the encoded `chunks` are still needed.
         drop((result, call, body));
 
         let mut announced = writer.lock().await;

@@ -314,8 +314,9 @@ impl Cluster {
         }
     }
 
-    /// Sends a request with `user`'s permissions, or with the sidecar's own. It first waits for the
-    /// earlier writes that must not overtake it.
+    /// Sends a request with `user`'s permissions, or with the sidecar's own. If an earlier write
+    /// could break a lock by being applied after this request, first waits until that write has
+    /// been applied or cancelled (see `locks::pending`).
     pub(super) fn request(
         &self,
         user: Option<&Delegate>,

@@ -94,7 +94,9 @@ fn check_input(line: &InputLine, request: &Result<ParsedCommand, Failure>) -> Re
         return Err(Failure::usage(message, hint));
     }
     match request {
-        // A quoted value may contain a carriage return, so it cannot be taken for a line ending.
+        // A carriage return inside the line suggests a file with CR-only line endings. Assume that
+        // only if the request is invalid, because a quoted value may also contain a carriage
+        // return.
         Err(failure) if line.bytes.trim_ascii().contains(&b'\r') => {
             let hint = "save the file with Unix or Windows line endings";
             Err(Failure::new(failure.code, failure.message.clone(), hint))

@@ -98,6 +98,7 @@ impl StoreNotes {
         };
         Ok(notes.unwrap_or_else(|| {
             warn!(path = %path.display(), "a file is damaged; check this node's disk");
+            // The slot and the source are placeholders. They only mark the store as a copy.
             StoreNotes { copy: Some((Slot(1), NodeId(u64::MAX))), ..StoreNotes::default() }
         }))
     }

@@ -94,6 +94,7 @@ pub(super) enum WireResponse {
         kind: u8,
         number: u64,
     },
+    /// The answer to a `Check` question if the write is allowed.
     Passed {
         cluster_version: u16,
     },

@@ -171,7 +171,7 @@ impl Link {
         check_hello(&ours, theirs, self.from)?;
         let mut out = BytesMut::new();
         frame::put_frame(&mut out, FrameKind::Hello, &frame::encode_hello(&ours));
-        // On a permanent link, the peer expects a presence message directly after the hello.
+        // Except on a gossip connection, the peer expects a presence message right after the hello.
         if self.lane.is_some() {
             let presence = context.processes.get().map(|it| it.presence(self.from, 0));
             let body = encode_presence(&presence.unwrap_or_default());

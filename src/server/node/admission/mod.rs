@@ -34,9 +34,9 @@
 //!
 //! As a safeguard, a node also checks the writes that other nodes forward to it. Once the store
 //! exceeds the limit by one eighth, the node drops forwarded writes that add data. The default
-//! limit is low enough that the machine has memory for this excess. The forwarding node may have
-//! sent the write more than once, and another copy may have reached the log. The client is
-//! therefore told that the outcome is unknown.
+//! limit is low enough that the machine has memory for this excess. The client of a dropped write
+//! is told that the outcome is unknown, because the forwarding node may have sent the write more
+//! than once, and another copy may have reached the log.
 //!
 //! **Request ids of forwarded writes.** A node without a store cannot check the budget for request
 //! ids. When it forwards a write, the receiving node does that check. If the budget is used up, the

@@ -23,8 +23,9 @@ use tokio::sync::watch;
 
 /// The reasons to suspect that this node's log was rolled back, and the progress of checking them.
 ///
-/// If the log is a copy or the host has booted, the acceptor *waits*: it does not vote until it has
-/// checked its log with the other acceptors.
+/// There are two such reasons: the log's files have been copied since the node last used them, or
+/// the host has booted, possibly from a restored disk snapshot. In both cases the acceptor *waits*:
+/// it does not vote until it has checked its log with the other acceptors.
 #[derive(Default)]
 pub(super) struct Doubts {
     /// The doubts that must be recorded on disk.
@@ -69,7 +70,8 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.doubts.published.subscribe()
     }
 
-    /// Returns whether this node may serve its history.
+    /// Returns whether this node may serve requests. That depends on whether its *history* (its
+    /// chosen entries) agrees with that of the other nodes.
     pub fn standing(&self) -> Standing {
         self.histories.standing()
     }
@@ -85,9 +87,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         was_waiting
     }
 
-    /// Handles a peer's report of the highest pledge that it has seen from this acceptor. If the
-    /// local log lacks that pledge, the log has lost data, and the acceptor is fenced (stops
-    /// voting).
+    /// Handles a peer's report of the highest *pledge* (promise or vote) that it has seen from this
+    /// acceptor. If the local log lacks that pledge, the log has lost data, and the acceptor is
+    /// fenced (stops voting).
     pub(super) fn on_rollback_check(&mut self, from: NodeId, seen: HighestPledge, now: Duration) {
         self.network.peers.alive(from, now);
         if self.log.is_consistent_with(seen) || planted!(RollbackIgnored) {

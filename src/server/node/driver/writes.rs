@@ -15,8 +15,12 @@ use paxos_ssh_core::store::answer::Answer;
 use paxos_ssh_interface::wire::client_request::is_stored_id;
 use std::time::Duration;
 
-/// Where a write comes from. A write passes the version queue first, and then the gate. It never
-/// returns to a queue that it has passed.
+/// Where a write comes from: directly from its client, or from one of two queues. The *version
+/// queue* (`Driver::held`) holds writes until the cluster version is high enough to serve them. The
+/// *gate* holds writes for a rate limit or for a peer's check of the free space.
+///
+/// A write passes the version queue first, and then the gate. It never returns to a queue that it
+/// has passed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
     Client,
@@ -27,6 +31,9 @@ enum Origin {
 impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Handles a write from a client of this node.
     pub(super) fn on_write(&mut self, mut write: Write, now: Duration) {
+        // `sent_after` is a time before which no attempt of the write was sent. The store needs it
+        // to refuse a delayed duplicate whose request id it has already dropped. Use this node's
+        // own estimate, or the client's value if that is earlier.
         if write.request_id.as_deref().is_some_and(is_stored_id) {
             let own_date = self.proposals.arrivals.date(&write.caller);
             write.sent_after = Some(write.sent_after.map_or(own_date, |date| date.min(own_date)));

@@ -61,6 +61,8 @@ impl<W: World, P: Peers> Evidence<'_, W, P> {
         // With a leader, a phase 2 quorum is enough. Without one, the cluster must also win an
         // election.
         let needed = cluster.leader.map_or(cluster.election_quorum(), |_| cluster.phase2);
+        // `reachable` leaves out unreliable acceptors, such as lagging ones. They can still vote,
+        // so the optimistic estimate counts them towards the quorum.
         let has_quorum = reachable >= needed
             || cluster.acceptors_reached_by(own, Estimate::Optimistic) >= needed;
         let nodes = cluster.margin();

@@ -1,7 +1,9 @@
 //! Detects this node's own faults, and reports them to its peers as a `Condition`.
 //!
 //! A healthy node sends nothing. A node with a fault reports it to the acceptors and proposers once
-//! a second. If that node is the leader, it also reports to the learners.
+//! a second. If that node is the leader, it also reports to the learners. The report also goes to
+//! the peer that relays the node's requests to the leader, if there is one, and to the peers that
+//! the node's large messages do not reach.
 //!
 //! A few conditions are also reported to the members that have no Paxos role, which need them for
 //! their own readiness checks. An example is `is_stuck`: the leader cannot deliver a batch to a
@@ -31,7 +33,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// nodes can then compare the speed of their disks.
 pub(super) const SYNC_REPORTED_MIN: Duration = Duration::from_millis(50);
 
-/// If this many requests wait at a node whose probes are slow, load is the likely cause.
+/// If the node's health probes (test reads and writes) are slow while this many requests are
+/// pending, load is reported as the likely cause.
 const QUEUED_REQUESTS_MIN: usize = 100;
 
 #[derive(Default)]

@@ -229,6 +229,8 @@ impl ProposalQueue {
     /// - Half of the write's timeout has passed.
     /// - Any earlier attempts were rejected too, so the write cannot be executed later.
     pub(crate) fn rejected(&mut self, token: u64, why: Rejection, now: Duration) {
+        // This subtracts the rejected attempt from `attempts`, so a count of 0 below means that
+        // every attempt was rejected.
         self.requests.returned(token);
         if why == Rejection::QueueFull
             && let Some(waiting) = self.requests.writes.get(&token)

@@ -83,7 +83,8 @@ const POLLS_MAX: usize = 16 * 1024;
 /// `POLL_BYTES` of its keys. Resending many such watches could otherwise saturate the link.
 const POLL_BYTES: usize = 256;
 
-/// The permits for forwarded watches, whose requests for events are also called polls.
+/// The permits for forwarded watches. The name refers to a watch's requests for events. These are
+/// unrelated to the polls that this node sends every `POLL_INTERVAL` for the outcomes of writes.
 struct Polls(Arc<Pool>);
 
 impl Default for Polls {
@@ -196,6 +197,8 @@ pub(crate) struct Upstream {
     leaderless: Duration,
     /// How many consecutive upstreams were abandoned as stuck.
     stuck: u32,
+    /// The trivial reads that test whether the upstream is stuck; see `Upstream::probe`. They are
+    /// separate from this node's health probes, which are ordinary entries of `lookups`.
     probes: Probes,
 }
 

@@ -1,7 +1,8 @@
 //! Briefly keeps compacted changes that open watches have not read yet.
 //!
-//! A node holds events back to batch them, and a client needs a round trip to poll again. A
-//! compaction at the current revision would otherwise cancel watches whose clients keep up.
+//! Even a watch whose client keeps up is slightly behind the current revision, because the node
+//! delays events to batch them, and the client needs a round trip to poll again. Without the kept
+//! changes, a compaction at the current revision would cancel such a watch.
 
 use paxos_ssh_core::store::events::{EventQuery, Events, SortedRuns};
 use paxos_ssh_core::store::history::History;

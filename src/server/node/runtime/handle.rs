@@ -423,7 +423,8 @@ impl NodeHandle {
         })
     }
 
-    /// Ends the acceptor's wait for its peers, and returns whether it was waiting.
+    /// Lets the acceptor vote at once. An acceptor whose log may have been rolled back normally
+    /// waits until it has checked the log with its peers. Returns whether the acceptor was waiting.
     ///
     /// # Errors
     /// Fails if the driver does not respond by the deadline.

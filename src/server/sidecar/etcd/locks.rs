@@ -49,8 +49,9 @@ fn refusal(failure: Failure) -> Status {
     }
 }
 
-/// Like `refusal`, for a request to join a queue. etcd has no error that tells a client that its
-/// key may have stayed in the queue.
+/// Like `refusal`, for a request to join a queue. If the outcome is unknown, the client's key may
+/// still be in the queue. etcd has no error for that case, so the status carries the failure's own
+/// message and hint.
 fn refusal_of_wait(failure: Failure) -> Status {
     if failure.code != Code::UnknownOutcome {
         return refusal(failure);
@@ -180,6 +181,8 @@ impl Etcd {
             return Err(mismatch().into());
         };
         let (leader, revision) = match found.items.pop() {
+            // The oldest key under the election's prefix is not a candidate, for example because it
+            // has no lease. Search for the oldest key that is.
             Some(oldest) if !is_candidate(&request.name, &oldest) => {
                 Box::pin(candidates::leader(&self.cluster_handle(), &request.name)).await?
             }

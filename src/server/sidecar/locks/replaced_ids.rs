@@ -1,7 +1,13 @@
-//! Lets a client retry a write that the sidecar has cancelled by using up its request id.
+//! Lets a client retry a write after the sidecar has cancelled it.
 //!
-//! The cluster would refuse the retry, because the id now belongs to another request. The cancelled
-//! write was never applied, so the sidecar sends all of its retries under one replacement id.
+//! To cancel a write whose outcome is unknown, the sidecar sends a no-op write with the same
+//! request id (see `pending`). If the no-op is applied first, the original write can never be
+//! applied. But the cluster would then also refuse the client's retry, because the id now belongs
+//! to the no-op.
+//!
+//! The sidecar therefore picks a replacement id, and sends every retry of the write under that id.
+//! The write is still applied at most once: the cancelled attempt was never applied, and all
+//! retries share the replacement id.
 
 use crate::sidecar::delegate::Delegate;
 use std::collections::{HashMap, VecDeque};

@@ -135,9 +135,10 @@ pub(super) fn forward(child: Option<&Child>, (signal, sender): (Signal, Sender))
     let went_to_group = sender == Sender::Terminal
         && !(signal == Signal::HUP && nix::unistd::getsid(None) == Ok(nix::unistd::getpid()));
     if went_to_group && SUSPENDING.contains(&signal) {
-        // The terminal sent a stop signal, such as Ctrl-Z, to the whole group. This process is
-        // still running, because it has a handler for that signal. Suspend it explicitly, so that
-        // the shell sees a stopped job and can resume it.
+        // The terminal sent SIGTTIN or SIGTTOU to the whole group, for example because the child
+        // tried to read from the terminal while in the background. This process is still running,
+        // because it has a handler for that signal. Suspend it explicitly, so that the shell sees a
+        // stopped job and can resume it.
         let _ = kill_process(getpid(), Signal::STOP);
     }
     let Some(child) = child else { return };

@@ -136,7 +136,8 @@ impl Console for Terminal {
 }
 
 /// Creates a file atomically, readable only by its owner. Never overwrites an existing file, which
-/// may be the only copy of the data saved by an earlier run.
+/// may be the only copy of the data saved by an earlier run. An existing file is an error unless it
+/// already contains exactly `text`.
 fn save_once(path: &Path, text: &[u8]) -> io::Result<()> {
     if std::fs::metadata(path).is_ok_and(|it| it.is_file() && it.len() == text.len() as u64)
         && std::fs::read(path)? == text

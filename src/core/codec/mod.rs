@@ -1,7 +1,9 @@
 //! The rules of every binary format, and the encoding of the commands in the log.
 //!
 //! [`command`] and [`marks`] encode the value of a log slot, and [`value`] lets the consensus
-//! protocol inspect it. [`condition`], [`flat`] and [`mirrors`] are parts of several formats.
+//! protocol inspect it. Several formats share the other modules: [`condition`] encodes the
+//! condition of a write, [`mirrors`] encodes any request or response, and [`flat`] is a faster
+//! codec for the most frequent messages.
 //!
 //! A binary message begins with a version byte and a *kind* byte, which identifies the message's
 //! type. Both are below 128, so each is also a valid MessagePack integer. A MessagePack array

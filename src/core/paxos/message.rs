@@ -320,7 +320,8 @@ pub enum Statement<V> {
     StateRequest {
         /// Identifies the sender's process.
         incarnation: Incarnation,
-        /// A ballot that the receiver must promise durably before it responds.
+        /// A high ballot that the receiver must promise durably before it responds. It keeps a
+        /// candidate from completing a quorum with a promise that the sender's log has lost.
         seal: Option<Ballot>,
         /// The first slot whose vote is requested.
         first: Slot,

@@ -361,9 +361,9 @@ impl<V: Value> Proposer<V> {
         (entries, commands)
     }
 
-    /// Like `next_batch`, but takes only urgent commands. The batch is kept small. A large batch
-    /// would be sent over the separate connection for large messages, where it could queue behind
-    /// large values.
+    /// Like `next_batch`, but takes only urgent commands, such as lease renewals. The batch is kept
+    /// small. A large batch would be sent over the separate connection for large messages, where it
+    /// could queue behind large values.
     fn urgent_batch(
         &mut self,
         space: usize,

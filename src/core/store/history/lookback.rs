@@ -40,6 +40,9 @@ impl Lookback {
     }
 
     /// Returns the request for the page after `page`, or `None` if that was the last page.
+    ///
+    /// `since_millis` is cleared, because the first page has already skipped the older changes.
+    /// Applying it again would also skip changes that have become too old in the meantime.
     pub fn after(&self, page: &Changes) -> Option<Lookback> {
         Some(Lookback {
             from: Some(page.next?),

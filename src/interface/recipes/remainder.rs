@@ -127,7 +127,8 @@ async fn add_keys(
     Ok(())
 }
 
-/// Returns whether the node has listed the last leases without their holders to save space.
+/// Returns whether the last leases in the list may lack their holders. A node omits further holders
+/// once those in the list have reached `HOLDERS_BYTES_MAX`.
 fn lacks_holders(leases: &[LeaseInfo]) -> bool {
     let holders = leases.iter().flat_map(|lease| &lease.holder);
     holders.map(LeaseHolder::bytes).sum::<usize>() >= HOLDERS_BYTES_MAX

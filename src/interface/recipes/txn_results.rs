@@ -91,8 +91,9 @@ pub(super) async fn complete(
             let message = format!("nothing was written, and the results are incomplete: {cause}");
             return Failure { message, ..failure };
         }
-        // The cause's own code would tell the client that nothing was written. After a transient
-        // failure, a retry with the same request id returns the results.
+        // The transaction has written keys, so do not pass on `failure.code`, which would tell the
+        // client that nothing was written. For a transient failure, report an unknown outcome: a
+        // retry with the same request id then returns the results.
         let code =
             if super::is_transient(&failure) { Code::UnknownOutcome } else { Code::Internal };
         applied_without_results(result, code, &failure.message)

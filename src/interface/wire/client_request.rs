@@ -75,9 +75,11 @@ impl ClientRequest {
         self.request_id.is_some() || !self.writes()
     }
 
-    /// Returns whether the client should set `sent_after`. That is the case for a write with a
-    /// stored request id, because a delayed duplicate could arrive after the store has forgotten
-    /// the id. A client session needs no such protection: it refuses writes that it has forgotten.
+    /// Returns whether the client should set `sent_after`. That is the case for a write whose
+    /// request id the store keeps only for a limited time (see `is_stored_id`), because a delayed
+    /// duplicate could arrive after the store has forgotten the id. A write in a client session
+    /// needs no such protection, because the session refuses the sequence numbers that it has
+    /// forgotten.
     pub fn needs_date(&self) -> bool {
         self.request_id.as_deref().is_some_and(is_stored_id) && self.writes()
     }
@@ -100,7 +102,9 @@ impl ClientRequest {
     }
 }
 
-/// Returns whether the store keeps `id` among its request ids, rather than in a client session.
+/// Returns whether the store deduplicates `id` with its table of request ids. The other ids have
+/// the form of a `ClientSequence`, and are deduplicated by their client session. The write with
+/// sequence number 0 opens that session, so its id goes into the table too.
 pub fn is_stored_id(id: &str) -> bool {
     ClientSequence::parse(id).is_none_or(|numbers| numbers.sequence == 0)
 }

@@ -71,7 +71,7 @@ pub const OFFERS_PUSH: u8 = 1;
 /// * the cluster's ID, if the server knows it. If the cluster behind a sidecar is replaced, the
 ///   sidecar sends another greeting with the new ID;
 /// * a byte of `flags`, if given;
-/// * the replicated time, but only together with the ID and the flags.
+/// * the replicated time (the cluster-wide clock), but only together with the ID and the flags.
 pub fn greeting(cluster: Option<ClusterId>, flags: Option<u8>, time: Option<ClusterTime>) -> Bytes {
     let mut out = Vec::new();
     put_frame(FrameKind::Hello, &mut out, |out| {

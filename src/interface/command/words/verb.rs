@@ -262,6 +262,8 @@ impl Verb {
             Verb::Snapshot(SnapshotCommand::Save { consistency }) => {
                 *consistency != Consistency::Local
             }
+            // These consist of many requests, so they cannot be repeated as a whole on another node
+            // after one request has been refused.
             Verb::Recipe(..) | Verb::Batch { .. } => false,
             Verb::Usage(_) | Verb::TraceKey(_) => true,
             _ => self.is_write(),

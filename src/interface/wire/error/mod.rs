@@ -170,6 +170,7 @@ pub struct Failure {
     pub hint: String,
     /// The key's current revision, if a conditional write failed and the key exists.
     pub revision: Option<u64>,
+    /// The special case of `code` that occurred, if any, such as a rate limit.
     pub reason: Option<Reason>,
 }
 

@@ -256,7 +256,8 @@ impl Shared {
                 Poll::Pending
             };
         };
-        // If this page has made the watch busy, schedule the check that forgets unused watches.
+        // A watch becomes *busy* when a poll returns events, and the client then keeps state for it
+        // (see `pushed`). Schedule the check that drops this state once the watch is unused.
         if matches!(request, Request::Watch(poll) if state.watches.note(poll, &reply)) {
             self.set_alarm(&mut state, Instant::now() + UNUSED_MAX);
         }

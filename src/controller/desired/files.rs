@@ -69,7 +69,8 @@ fn take_encrypted(files: &mut Vec<(String, PathBuf, String)>) -> Vec<String> {
 }
 
 /// Returns whether the variables of these groups and hosts apply to a node or a sidecar of `tree`.
-/// If `tree` has no node, they may be what defines the nodes.
+/// Also returns true if `tree` has no node, because those variables might be what defines the
+/// nodes.
 fn concerns_cluster(tree: &Tree, groups: &[String], hosts: &[String]) -> bool {
     let is_ours = |host: &Host| is_node(host) || host.groups.contains(SIDECARS);
     let is_affected = |host: &Host| {

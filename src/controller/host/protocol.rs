@@ -235,7 +235,8 @@ impl Call {
     }
 
     /// Returns whether the call changes the node or its files. Such a call is rejected if the
-    /// controller has lost the host's lock.
+    /// controller has lost the host's lock. The lock is checked only for nodes, so the result is
+    /// false for every sidecar call.
     pub(crate) fn is_change(&self) -> bool {
         !matches!(
             self,

@@ -153,8 +153,9 @@ WantedBy=multi-user.target
 
 /// The sandboxing options for nodes and sidecars.
 ///
-/// `@resources` includes `setpriority`, which a node needs to run large requests at a low priority.
-/// Without capabilities, that call cannot raise a priority.
+/// The system call filter blocks the group `@resources`, but then allows `setpriority` from that
+/// group again, because a node needs it to run large requests at a low priority. Without
+/// capabilities, that call cannot raise a priority.
 ///
 /// `SystemCallErrorNumber=ENOSYS` is needed for old versions of systemd, which block newer system
 /// calls such as `clone3`. If the blocked call fails with ENOSYS, glibc falls back to an older

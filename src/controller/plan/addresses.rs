@@ -1,4 +1,6 @@
-//! Plans the steps that let nodes find each other at addresses which are not in their logs yet.
+//! Plans the steps that let nodes reach each other at new addresses. Nodes normally take their
+//! peers' addresses from the membership in their logs, which does not list a new address yet. These
+//! steps send them the inventory's addresses in a file.
 
 use super::step::{Action, Plan, Step};
 use crate::desired::Topology;

@@ -2,8 +2,8 @@
 //!
 //! The target binary is first recorded in the state file of `paxos-ctl`. An ordinary deployment
 //! then sends the binary to all hosts and restarts the nodes one by one, the leader last. If
-//! `paxos-ctl` is killed, `resume` or the same command finishes the work. So does a deployment, but
-//! it never installs an older release.
+//! `paxos-ctl` is killed, `resume` or the same command finishes the work. A later deployment also
+//! finishes it, unless that would install an older release.
 //!
 //! The *cluster version* determines which data formats the nodes may write. It is stored in the log
 //! and raised separately (see [`raise`](super::raise)). A binary that does not support the cluster

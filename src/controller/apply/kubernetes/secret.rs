@@ -81,6 +81,7 @@ impl ApplicationSecret {
     pub fn put(&self, keys: &ClusterKeys, nodes: &[NodeSpec]) -> Result<(), Failure> {
         let object = secret_for(keys, nodes, &self.application, &self.name)?;
         let pod = nodes.first().and_then(|node| node.connection.pod());
+        // The keys directory may itself be stored in a Secret. Never overwrite that Secret.
         let holds_cas = |(namespace, name): (Option<String>, String)| {
             name == self.name && (self.namespace.is_none() || self.namespace == namespace)
         };
@@ -138,6 +139,7 @@ fn file_name(path: &Path) -> String {
 fn target(node: &NodeSpec) -> SshTarget {
     let namespace = node.connection.pod().and_then(|pod| pod.namespace.as_deref());
     let host = match namespace {
+        // A name with one dot is taken to be `POD.SERVICE`, which lacks the namespace.
         Some(namespace) if node.host.matches('.').count() == 1 => {
             format!("{}.{namespace}", node.host)
         }

@@ -83,6 +83,8 @@ pub fn rolling_restart(
         on_step(&restart_step(&first.name))?;
         return Err(failure);
     }
+    // Before restarting any node, check that all of them can start again. `true` makes each node
+    // also validate its settings file.
     nodes.iter().try_for_each(|node| manager.must_be_restartable(node, true))?;
 
     // During an outage, there may be no leader until all faulty nodes have been restarted. So do

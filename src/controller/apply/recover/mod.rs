@@ -145,6 +145,8 @@ pub fn recover(
     }
     let manager = KeyManager::of(cluster);
     let mut issuer = manager.open_issuer()?;
+    // Fetch the hosts' trust bundles first. They may have revocations that this keys directory
+    // lacks.
     manager.catch_up(&mut issuer)?;
     if manager.key_of(from).ok().flatten().is_some_and(|key| issuer.keys().is_revoked(&key)) {
         let message = format!(

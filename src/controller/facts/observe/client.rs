@@ -121,7 +121,8 @@ impl NodeClient {
         })
     }
 
-    /// Makes the client accept exactly the host certificates that one of `cas` has signed.
+    /// Makes the client accept any host certificate that one of `cas` has signed, and no other.
+    /// This also discards the list of revoked node keys that `new` has loaded.
     pub(crate) fn trusting(mut self, cas: Vec<PublicKey>) -> NodeClient {
         self.check = HostCheck::by(cas);
         self

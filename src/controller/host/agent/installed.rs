@@ -1,6 +1,6 @@
-//! Finds the clusters that are installed in the default locations of this machine. A node or a
-//! sidecar counts even while it is stopped. Otherwise `paxos` would turn to another cluster during
-//! a restart.
+//! Finds the clusters that are installed in the default locations of this machine, so that the
+//! `paxos` command can pick a local socket. A node or a sidecar counts even while it is stopped.
+//! Otherwise, while it restarts, `paxos` could send commands to another cluster on this machine.
 //!
 //! A node has a private socket in its data directory. In a system-wide installation, it also has a
 //! public socket under `ACCOUNTS_ROOT` for the host's other users.

@@ -96,8 +96,9 @@ impl Systemd {
         Systemd { systemctl: systemctl.into(), units: units.into(), links: links.into() }
     }
 
-    /// Returns the contents of the unit's own file, if it exists. Fails if `paxos-ctl` did not
-    /// write it.
+    /// Returns the contents of the unit's *own file*, if it exists. That is a node's drop-in or a
+    /// sidecar's unit file, as opposed to the shared template. Fails if `paxos-ctl` did not write
+    /// it.
     pub(crate) fn unit_text(&self, unit: &Unit) -> io::Result<Option<String>> {
         read_ours(&self.units.join(&unit.file))
     }

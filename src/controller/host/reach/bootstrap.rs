@@ -65,9 +65,10 @@ const GREETING: &str = "paxos-landing 1";
 /// Commands and uploads both arrive on standard input. The script exits after a failed upload,
 /// because it would otherwise read the rest of the upload as commands.
 ///
-/// With `log_input` in sudoers, `sudo` reads its standard input even if the command does not, and
-/// leaves it non-blocking. So only the agent, which replaces the script, may share the script's
-/// input. The shell function `run` gives every other command an empty input.
+/// With `log_input` in sudoers, `sudo` reads its standard input even if the program that it runs
+/// does not, and leaves it non-blocking. So only the agent, which replaces the script, may share
+/// the script's input. The shell function `run`, which is unrelated to the `run` command above,
+/// starts the other programs with an empty input.
 const SCRIPT: &str = r#"
 become=$1; umask "$2"; shift 2;
 say() { printf "%s\n" "$*"; };

@@ -111,6 +111,7 @@ fn grade_mount(node: &NodeSpec, mount: &Mount) -> Option<Row> {
     let name = &mount.name;
     let path = node.data_dir.display();
     let (detail, remedy) = match mount.kind {
+        // `name` is empty for the file system types that need no warning.
         MountKind::Disk if name.is_empty() => return None,
         MountKind::Disk if name == OVERLAY => (
             format!("{path} is on {name}: removing the container deletes the node's log"),

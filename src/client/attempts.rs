@@ -5,8 +5,9 @@
 //!
 //! Every attempt may use all of the remaining time. If it has used a share of that time without a
 //! response, it is *late*. The client then fails over, and sends the request to the next node too.
-//! This is known as *hedging*. The late attempt stays alive, and the first definite result wins. An
-//! error that only says that one attempt was not applied is not definite while another is alive.
+//! This is known as *hedging*. The late attempt stays alive, and the first definite result wins. If
+//! one attempt is refused while another is still alive, the refusal is not a definite result,
+//! because the other attempt may still succeed.
 //!
 //! Late attempts of polls and local reads are cancelled instead, because their responses could be
 //! older than what the next node has already returned. A late renewal is safe to accept, because
@@ -217,7 +218,8 @@ impl<N: Opens> Task<'_, N> {
             result = poll_fn(|it| attempt.call.poll_response(&self.call.request, it)) => result,
             () = self.until_hedge_allowed(attempt) => return None,
         };
-        // The node has had all of the time. Do not let it waste the time of later requests too.
+        // The node has used up the request's timeout without a result. Fail over, so that later
+        // requests do not wait for this node too.
         if matches!(&result, Err(RpcError::Failed(it)) if it.code == Code::UnknownOutcome) {
             self.cluster.fail_over(attempt.generation);
         }
@@ -243,7 +245,8 @@ impl<N: Opens> Task<'_, N> {
 
     /// Records what a response shows about its node and its cluster.
     fn record(&self, attempt: &Attempt, result: &RpcResult) {
-        // A renewal has its own channel, which may not have had a greeting yet.
+        // Ignore renewals. They use a separate channel, on which the node's greeting with the
+        // cluster ID may not have arrived yet.
         if self.class == Class::Renewal || !matches!(result, Ok(_) | Err(RpcError::Failed(_))) {
             return;
         }
@@ -465,7 +468,10 @@ impl Results {
                 self.last = Some(RetryReason::Unserved(failure.message));
             }
             Code::Denied | Code::NoSpace => self.refusal = Some(failure),
-            // A read's caller may need the remaining time for a request that the cluster supports.
+            // The cluster version is too low for this request. For a write, wait for the late
+            // attempts, which may still succeed. For a read, the last arm returns the error at
+            // once, so that the caller has time left to fall back to a request that the cluster
+            // supports.
             _ if matches!(failure.reason, Some(Reason::Deploying | Reason::Version))
                 && task.call.writes() =>
             {

@@ -31,8 +31,9 @@ impl Backoff {
     }
 }
 
-/// The first and the longest interval between two dials of a connection. They are shorter than a
-/// request's average delays, so that they limit many waiting requests without slowing down one.
+/// The first and the longest interval between two dials of a connection. They limit the dial rate
+/// when many requests are waiting for the connection. They are shorter than a request's average
+/// retry delays, so that they do not slow down a request that waits alone.
 const DIAL_INTERVAL_FIRST: Duration = Duration::from_millis(5);
 const DIAL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 

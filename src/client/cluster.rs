@@ -117,6 +117,10 @@ pub struct Cluster<N> {
 /// A request's future must never hold the `current` lock or the `connecting` lock across an await.
 /// The application may stop polling that future without dropping it, for example in a `select!`
 /// loop. The lock would then stay held and block all other requests.
+///
+/// `Link::connect` may hold the `connecting` lock across an await, because it is not part of a
+/// request's future. `Cluster::channel` spawns it as its own task, which the runtime keeps polling
+/// even if the application stops polling the request.
 #[derive(Default)]
 pub(super) struct Link {
     current: Mutex<Current>,
@@ -203,7 +207,8 @@ impl Link {
         }
     }
 
-    /// Acquires the connect lock and connects, unless another task has dialled in the meantime.
+    /// Acquires the `connecting` lock and connects, unless another task has dialled in the
+    /// meantime. This function must run as its own task, because it holds that lock across awaits.
     async fn connect<N: Opens>(
         self: Arc<Link>,
         nodes: Arc<Vec<Arc<N>>>,

@@ -167,6 +167,8 @@ pub(super) fn stop_with_sidecars(
     let sidecars = sidecar_control::take_named(cluster, &mut names)?;
     if !names.is_empty() {
         reject_for_pods(cluster, &names, UnsupportedTask::Stop)?;
+        // Check the nodes now, so that the command fails before it has stopped any sidecar. `halt`
+        // repeats the check below, and reports its warnings.
         check_before_stop(cluster, &cluster.named_nodes(&names)?, Halt::Gently)?;
     }
     let args = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));

@@ -40,6 +40,8 @@ pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Resu
     plan.steps.retain(|step| matches!(step.action, Action::Start | Action::Wait));
     let started = plan.steps.iter().filter(|step| step.action == Action::Start);
     let started: Vec<String> = started.flat_map(|step| step.nodes.clone()).collect();
+    // Call `apply` even if no node can be started, because it reports the plan's blockers as
+    // errors.
     if !started.is_empty() || !plan.blockers.is_empty() {
         let work =
             |on_step: StepCallback<'_>| apply(cluster, "start", &plan, &facts, None, on_step);

@@ -22,9 +22,10 @@ pub(crate) const GATE: &str = "__lock-gate";
 /// in a shell.
 pub(crate) fn run(command: &[OsString]) -> u8 {
     let Some((program, arguments)) = command.split_first() else { return NOT_FOUND };
-    // If the guard dies while the gate is suspended, the kernel may wake the gate with SIGHUP and
-    // SIGCONT. It sends these signals whenever a process group with a stopped member becomes
-    // orphaned.
+    // After waking up, check that the guard is still the parent, because the command must not run
+    // without it. If the guard dies while the gate is suspended, the kernel may wake the gate with
+    // SIGHUP and SIGCONT. It sends these signals whenever a process group with a stopped member
+    // becomes orphaned.
     let parent = rustix::process::getppid();
     if kill_process(getpid(), Signal::STOP).is_err() || rustix::process::getppid() != parent {
         return NOT_RUNNABLE;

@@ -124,7 +124,8 @@ impl Guard {
         let (process, stream) = spawn::start(guard, reaper).await?;
         spawn::send_standard_streams(&stream)?;
         let mut link = Link::new(stream);
-        // The command is not among the guard's arguments, where `pkill -f COMMAND` would match it.
+        // Send the command over the socket instead of passing it as arguments. Otherwise
+        // `pkill -f COMMAND` would kill the guard too.
         link.send(&command).await?;
         let reply = tokio::time::timeout(spawn::HELPER_TIMEOUT, link.receive()).await?;
         let reply: Result<Started, String> = reply.ok_or(io::ErrorKind::UnexpectedEof)?;

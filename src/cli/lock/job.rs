@@ -211,6 +211,8 @@ impl Job {
             // The guard comes first, so that no signal goes to the PID of a command that it reaped.
             biased;
             () = self.guard.changed() => {
+                // `Some(false)` means that the guard has exited without confirming that the
+                // command's processes are gone, for example because it was killed.
                 if self.guard.all_exited == Some(false) {
                     return Err(lost("its guard process has exited"));
                 }
@@ -232,7 +234,11 @@ impl Job {
         let is_from_terminal = sender == Sender::Terminal
             || (sender == Sender::EnclosingLock && signal == Signal::INT);
         match signal {
+            // SIGCHLD may mean that the guard was suspended. Resume it, because it has to enforce
+            // the deadline.
             Signal::CHILD => self.guard.resume(),
+            // Ignore SIGTSTP. A suspended `paxos` could not renew the lease, and a suspended
+            // command would keep holding the lock.
             Signal::TSTP => {}
             FOREGROUND_REQUEST => {
                 if let Some(terminal) = &mut self.terminal {

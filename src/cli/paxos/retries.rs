@@ -9,9 +9,9 @@ pub(super) fn random_id() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Returns whether a failed attempt with this exit status leaves the write's outcome unknown. A
-/// refusal applies only to its own attempt, so it says nothing about an earlier one that
-/// `may_be_applied`.
+/// Returns whether a failed attempt with this exit status leaves the write's outcome unknown.
+/// `may_be_applied` is true if an earlier attempt may have applied the write. A refusal is then
+/// inconclusive too, because it only shows that the latest attempt was not applied.
 pub(super) fn is_inconclusive(exit: u8, may_be_applied: bool) -> bool {
     let is_refusal = [Code::Busy, Code::NoSpace, Code::Denied].iter().any(|it| it.exit() == exit);
     exit == Code::UnknownOutcome.exit() || (may_be_applied && is_refusal)
@@ -32,7 +32,8 @@ pub(super) fn retry_hint(id: &str, endpoints: &[NodeEndpoint]) -> String {
 /// The time after a write's first attempt during which the cluster is sure to recognize a retry.
 #[derive(Default)]
 pub(super) struct RetryPeriod {
-    /// The start by both clocks, because the monotonic clock stops while the machine is suspended.
+    /// When the period started, on the monotonic clock and on the wall clock. The wall clock is
+    /// needed because the monotonic clock stops while the machine is suspended.
     start: Option<(Instant, SystemTime)>,
 }
 

@@ -2,8 +2,8 @@
 //!
 //! The same input gives the same output in production, in the simulator and in the model checker.
 //! This crate therefore has no dependency that performs I/O, and its `.clippy.toml` bans the
-//! clocks, files, threads and hash maps of the standard library. `src/lib.rs` describes the
-//! modules.
+//! clocks, files, threads and hash maps of the standard library. The modules are described in the
+//! root package's `src/lib.rs`.
 
 #![allow(
     missing_docs,

@@ -62,6 +62,8 @@ impl<V: Value> Replica<V> {
                 if votes.iter().any(|vote| vote.slot.0 == 0 || vote.ballot > ballot) {
                     return Err(Offence::Malformed);
                 }
+                // Ignore the promise if it reports chosen slots that this node lacks and cannot
+                // fetch from the sender. The campaign would otherwise wait for those slots.
                 let is_usable = self.can_catch_up_with(from, first_unchosen);
                 if is_usable && let Some(proposer) = self.proposer.as_mut() {
                     let voter = (from, generation);

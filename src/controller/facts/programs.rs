@@ -1,8 +1,10 @@
 //! Decides whether a deployment leaves a host's binary as it is.
 //!
-//! Another operator may have upgraded the cluster or rolled it back, with a separate copy of the
-//! keys directory. A binary that differs from this copy's choice is therefore not necessarily
-//! outdated. The decision for a host depends only on that host's binary.
+//! The controller records the binary that the last upgrade or rollback selected in its keys
+//! directory, and each operator may have a separate copy of that directory. A host whose binary
+//! differs from the locally selected one is therefore not necessarily outdated: another operator
+//! may have upgraded the cluster or rolled it back. The decision for a host depends only on that
+//! host's binary.
 
 use super::cluster::Cluster;
 use super::journal::{Run, runs};
@@ -31,10 +33,12 @@ impl Choice {
         if state.is_none_or(|state| state.program.is_none()) {
             return Choice::Controller;
         }
-        // Without readable journals, the hosts keep their binaries.
+        // Read the journals of earlier `paxos-ctl` runs, newest first. If they are unreadable, the
+        // result is `Finished`, so the hosts keep their binaries.
         let runs = runs(&cluster.keys_dir).unwrap_or_default();
-        // Find the newest upgrade or rollback. A later successful deployment to all hosts has
-        // completed it, and so counts too.
+        // Find the newest run that shows whether the upgrade or rollback was completed. That is
+        // either the upgrade or rollback itself, or a later successful deployment to all hosts,
+        // which completes it.
         let is_decisive = |run: &&Run| match run.verb.as_str() {
             "upgrade" | "rollback" => true,
             "deploy" => run.is_done() && !run.words.iter().any(|it| it.starts_with("--limit")),

@@ -15,7 +15,7 @@
 //! File locations:
 //!
 //! * [`NodePaths`] and [`names`] give the paths of a node's files.
-//! * [`service`] describes a node or a [`sidecar`] to the code that serves both.
+//! * [`service`] lets the same code manage either a node or a [`sidecar`].
 //! * [`system`] defines the system-wide layout, and [`unit`](mod@unit) defines the systemd unit.
 //! * [`pod`] defines the layout in Kubernetes.
 //!

@@ -10,6 +10,9 @@
 //! the switch therefore cannot lose either key.
 //!
 //! A key must never be deleted while the bundle lists it.
+//!
+//! Each operator may have a separate *copy* of the keys directory. Only the copy in which a
+//! rotation was started has the new CA's private key.
 
 use super::files::{exists, read_key, read_public, write_text};
 use super::issuer::{Issuer, ca_file};

@@ -25,8 +25,10 @@ pub(crate) fn hide(directory: &Path) -> Result<(), KeysError> {
 }
 
 /// Deletes the `.gitignore` after a cluster has been destroyed, unless the user has edited the file
-/// or a private key remains. `left` lists the files that remain in `directory`, and is updated
-/// accordingly. If the directory is then empty, it is deleted too.
+/// or a private key remains. If the directory is then empty, it is deleted too.
+///
+/// `left` lists the files that remain in `directory`. An unedited `.gitignore` is removed from that
+/// list, even if the file is kept.
 pub(crate) fn forget(directory: &Path, left: &mut Vec<PathBuf>) -> io::Result<()> {
     let path = directory.join(NAME);
     if !fs::read(&path).is_ok_and(|text| text == TEXT.as_bytes()) {

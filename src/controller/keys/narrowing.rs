@@ -1,8 +1,14 @@
-//! Keeps each name at one set of permissions.
+//! Revokes a user's earlier certificates when the user gets fewer permissions than before.
 //!
-//! A certificate *narrows* a name if it lacks a permission of the name's last certificate. It is
-//! issued together with a revocation of the name, which covers the earlier certificates from every
-//! copy of the keys directory. The holder keeps their key.
+//! A *name* is a person, application or sidecar to which certificates are issued. Each operator may
+//! have a separate *copy* of the keys directory, so this copy may not know all certificates of a
+//! name. Each node's host therefore keeps the certificate that `paxos-ctl keys issue` last signed
+//! for the name, which is called a *record*.
+//!
+//! To *narrow* a name is to issue it a certificate with fewer permissions. The earlier certificates
+//! would still grant the old permissions, so the name is revoked at the same time. That revocation
+//! covers all earlier certificates, whichever copy issued them, but not the new certificate. The
+//! holder keeps their key.
 
 use super::files::read_certificate;
 use super::issued::{RevocationCause, Revoked};
@@ -33,11 +39,12 @@ impl ClusterKeys {
         self.bundle.revokes_holder(certificate).is_some()
     }
 
-    /// Returns a certificate that allows more than `grant`, if issuing `grant` narrows its name.
+    /// Checks whether issuing `grant` would take a permission away from its holder. If so, returns
+    /// an earlier, unrevoked certificate that has such a permission.
     ///
     /// The name's last certificate counts even if it has expired, because another copy of the
-    /// directory may have renewed it. The same applies to `on_hosts`, the certificates that the
-    /// hosts have recorded. The caller need not verify those.
+    /// directory may have renewed it. Expired certificates in `on_hosts`, the hosts' records, count
+    /// too. This function verifies the records, so the caller need not.
     pub fn narrowed_by(
         &self,
         grant: &PersonGrant,

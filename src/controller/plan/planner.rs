@@ -142,8 +142,9 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     plan
 }
 
-/// Returns a blocker if the cluster version does not allow membership changes. Nodes of 0.6.0 can
-/// run at such a version. An unfinished first deployment raises the version itself.
+/// Returns a blocker if the cluster version does not allow membership changes. A cluster whose
+/// nodes run release 0.6.0 can be at such a version. There is no blocker if the first deployment is
+/// unfinished, because that deployment raises the version itself.
 fn fixed_members(facts: &Facts) -> Option<Blocker> {
     if facts.state.as_ref()?.raise_to.is_some() {
         return None;

@@ -120,7 +120,9 @@ pub enum Action {
     GiveGenesis,
     /// Writes the file with the addresses of all nodes in the inventory.
     SendAddresses,
-    /// Restarts nodes at their new addresses, if the cluster cannot wait for their `Move` steps.
+    /// Restarts nodes at their new addresses ahead of their `Move` steps. It does so only if the
+    /// cluster has no quorum, or if the plan raises the cluster version, which needs a response
+    /// from every node.
     RestartToMove,
     /// Starts a node that is not running.
     Start,

@@ -101,8 +101,9 @@ pub fn destroy_and_report(
         let message = format!("cannot remove {}: {error}", cluster.keys_dir.display());
         Failure::new(Code::Internal, message, "fix its permissions and run destroy again")
     };
-    // A new cluster starts without revocations. If it adopted the CAs that the operator supplied,
-    // it would accept the revoked certificates again.
+    // Rename the CA keys that the operator supplied, so that a new cluster in this directory does
+    // not adopt them. A new cluster starts without revocations, so with the same CAs it would
+    // accept the revoked certificates again.
     if may_have_revoked {
         supplied::retire_cas(&cluster.keys_dir, name).map_err(remove_error)?;
     }
@@ -116,7 +117,8 @@ pub fn destroy_and_report(
 }
 
 /// Returns whether the cluster has revoked anything, or whether that is unknown. The hosts are
-/// asked too, because another copy of the keys directory may have made the revocation.
+/// asked too, because another operator may have revoked something using a separate copy of the keys
+/// directory.
 fn may_have_revoked(cluster: &Cluster, nodes: &[&NodeSpec]) -> bool {
     if matches!(cluster.open_keys(), Ok(None)) {
         return false;

@@ -225,8 +225,9 @@ impl<'a> Deployer<'a> {
         }
 
         // Publish the trust bundle if it was merged with the hosts' bundle, or if a new cluster
-        // starts with revocations. The second case is not read from the steps, because a resumed
-        // restore has no step for the revocations that it has already inherited.
+        // starts with revocations. Detect the second case from the bundle, and not from an
+        // `InheritRevocations` step. A resumed restore has no such step if the interrupted run has
+        // already added the revocations to the bundle.
         let is_restored = self.state.as_ref().is_some_and(|state| state.backup.is_some());
         let is_new = is_restored || self.facts.state.is_none();
         let has_revocations = !self.issuer.keys().trust_bundle().revocations.is_empty();

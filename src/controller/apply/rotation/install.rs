@@ -53,6 +53,7 @@ impl KeyManager<'_> {
         let found = self.cluster.inspect_trust(node)?;
         let Some(line) = key_in(&found, node)? else { return Ok(None) };
         check_cluster_and_bundle(keys, node, &found, false)?;
+        // A revoked key can safely be returned, because the callers never certify such a key.
         if keys.is_revoked(&line) || keys.knows_node_key(&node.name, node.id, &line, &found) {
             return Ok(Some(line));
         }

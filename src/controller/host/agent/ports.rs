@@ -115,7 +115,7 @@ fn listener(address: SocketAddr) -> Option<(u32, String)> {
 
 /// Returns the inode and the owner's UID of every socket that listens on `port`.
 fn listening(port: u16) -> Vec<(u64, u32)> {
-    // The parser uses only the byte order.
+    // The parser of these tables uses only the byte order, so the other fields are placeholders.
     let system = ExplicitSystemInfo {
         boot_time_secs: 0,
         ticks_per_second: 0,

@@ -36,8 +36,8 @@ pub trait Console: Sync {
     /// Returns the maximum size of an import, which is held entirely in memory during validation.
     fn import_bytes_max(&self) -> usize;
 
-    /// Returns the maximum memory for the keys of an import, if the limit on its size is too high
-    /// to bound that.
+    /// Returns the maximum memory for the parsed keys of an import, or `None` if only
+    /// `import_bytes_max` applies. Small keys need several times their input size in memory.
     fn import_memory_max(&self) -> Option<usize> {
         None
     }
@@ -420,8 +420,9 @@ async fn export(
     let mut pages = Pages::new(KeyRange::Prefix(prefix.clone()), revision);
     let mut is_empty = true;
     // Print the opening line first, so that an export that fails at once does not leave an empty
-    // file, which would look like an export without keys. JSON output includes the error anyway.
-    // There, the line is sent with the first page, so that HTTP can still send an error status.
+    // file, which would look like an export without keys. This is unnecessary for JSON output,
+    // which includes any error. For JSON, the opening line is therefore held back until the first
+    // page, so that an HTTP server can still send an error status.
     let mut unsent_opening = EXPORT_BEGIN;
     if style.format() == Format::Table {
         console.print(Bytes::from_static(std::mem::take(&mut unsent_opening))).await;

@@ -37,8 +37,9 @@ pub(super) const STREAMED_BYTES_MAX: usize = 256 << 10;
 /// The number of input chunks that can be queued for a channel's writer task.
 const SEND_QUEUE: usize = 16;
 
-/// How long the node has to close a channel after it has sent the exit status. If this side closes
-/// a channel first, russh keeps the channel's state until the connection ends.
+/// How long the node has to close a channel after it has sent the exit status. The client waits for
+/// the node because, if the client closes a channel first, russh keeps the channel's state until
+/// the connection ends.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
 
 /// An event received on a channel. Events are delivered in order.

@@ -248,9 +248,9 @@ impl Confined {
 
     /// Opens a regular file for appending, and creates it if it is missing.
     ///
-    /// # Errors
-    /// Fails if the entry is not a regular file, belongs to another user, or has a second hard
-    /// link. A hard link could lead to a file that the account is not allowed to access.
+    /// # Errors Fails if the entry is not a regular file. If an owner was set with `owned_by`, also
+    /// fails if the file belongs to another user or has a second hard link. A hard link could lead
+    /// to a file that the account is not allowed to access.
     pub fn append(&self, name: &str) -> io::Result<File> {
         let flags = OFlags::WRONLY | OFlags::APPEND;
         let file = match self.open_regular(name, flags) {

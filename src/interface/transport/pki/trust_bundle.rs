@@ -7,7 +7,8 @@
 //! Bundles are replicated through the log. Each node also keeps a bundle in a file, because the
 //! node must authenticate its peers before a quorum exists. If the log and the file differ, the
 //! node uses the bundle with the higher *epoch* (version number). That selection is implemented
-//! outside this module, and a bundle must also keep the earlier [revocations](super::revocations).
+//! outside this module. A node also refuses a newer bundle that lacks one of its
+//! [revocations](super::revocations).
 //!
 //! The only way to parse a [`Bundle`] is through [`Bundle::verify`] and its variants, so an
 //! unsigned bundle is never accepted.
@@ -131,7 +132,7 @@ pub enum Revocation {
     /// The key with this SHA-256 fingerprint (`SHA256:…`). This revokes the plain key and every
     /// certificate that contains the key.
     Fingerprint(String),
-    /// Every certificate that was issued for a name before this revocation.
+    /// Every certificate that was issued to one person or application before this revocation.
     Name(RevokedName),
 }
 

@@ -150,9 +150,12 @@ impl<B: Backend> Executor<B> {
     }
 }
 
-/// Turns a permission check that has passed into a read, which does not need the log. Returns
-/// `None` for other requests, and for the first request of a client's session, which opens that
-/// session.
+/// Turns a permission check into a read, which does not need the log. A *permission check* is a
+/// transaction whose writes depend on a condition that is never true (see `Txn::permission_check`).
+/// `admit` has already checked the permissions for those writes, so they can be dropped.
+///
+/// Returns `None` for other requests, and for the first request of a client's session, which opens
+/// that session.
 #[inline]
 fn without_checked_writes(request: &Request, request_id: Option<&str>) -> Option<Request> {
     let Request::Txn { txn, .. } = request else { return None };

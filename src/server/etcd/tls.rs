@@ -453,6 +453,8 @@ pub fn restrictions(pem: &[u8]) -> Vec<(String, Restriction)> {
     let text = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(pem);
     let restriction = |certificate: CertificateDer<'_>| {
         let facts = CertFields::of(&certificate)?;
+        // The clients' chains are unknown here, so assume the longest possible chain. Any limit on
+        // the path length is then reported.
         let checked = match facts.may_sign {
             true => facts.check_as_client_ca(usize::MAX),
             false => facts.check_for_clients(),

@@ -96,7 +96,8 @@ impl Floor {
     }
 
     fn raise(&self, request: &Request, response: &Response) {
-        // A poll may start at a future revision, so only a position that has advanced is proof.
+        // A watch may start at a future revision. Its next position therefore shows that the
+        // preceding revision exists only if this poll has advanced the position.
         if let (Request::Watch(poll), Response::Events(page)) = (request, response)
             && page.next.revision > poll.from.revision
         {

@@ -82,7 +82,8 @@ pub(super) async fn send_as(
     outcome
 }
 
-/// Returns whether a request may read the newest keys of a node that lags.
+/// Returns whether a request may return stale data from a lagging node. That is the case for a
+/// local read, unless it is a get or a list at a fixed revision.
 fn is_local_read(request: &Request) -> bool {
     let consistency = match request {
         Request::Get { at: At::Revision(_), .. } => return false,

@@ -86,8 +86,8 @@ pub struct RequestPermit<'a> {
 }
 
 impl RequestLimiter {
-    /// Creates a limiter that allows a single user up to `count` concurrent requests. The gauge
-    /// `taken` tracks the permits in use.
+    /// Creates a limiter that allows a single user up to `count` concurrent requests. All users
+    /// together can have 25% more. The gauge `taken` tracks the permits in use.
     pub fn new(count: usize, taken: Gauge) -> RequestLimiter {
         RequestLimiter {
             permits: Pool::new(Resource::Requests, count.min(usize::MAX / 2)),
@@ -169,7 +169,8 @@ impl RequestLimiter {
     }
 }
 
-/// Returns whether a request only revokes a lease or deletes one key, whatever that key's name is.
+/// Returns whether a request may release a lease or a lock, that is, whether it only revokes a
+/// lease or deletes one key. The key's name is not checked, because any key may serve as a lock.
 fn may_release(request: &Request) -> bool {
     match request {
         Request::RevokeLease(_) | Request::Delete { .. } => true,

@@ -66,6 +66,8 @@ impl WaitPermits {
     }
 
     /// Takes a free permit, or reclaims one from a tenant that holds more than its fair share.
+    /// Unlike `try_enter`, a failure is not counted as a rejected request in the tenant's
+    /// statistics.
     pub(super) fn take_permit(&self, tenant: &Tenant) -> Option<RevocablePermit> {
         self.permits.try_take(tenant, CancellationToken::new())
     }

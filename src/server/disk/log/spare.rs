@@ -171,8 +171,9 @@ fn write_start(
     if !planted!(SegmentHeaderNotSynced) {
         file.sync()?;
     }
-    // The rename fails if the spare was deleted. But if another file has taken its name, the rename
-    // would make that file a part of the log.
+    // Check that `path` still refers to the spare. If another file has taken its name, the caller's
+    // rename would make that file a part of the log. A deleted spare needs no check, because the
+    // rename then fails.
     if storage.open(path).is_ok_and(|named| named.identity() != file.identity()) {
         return Err(io::Error::other("the prepared segment was replaced with another file"));
     }

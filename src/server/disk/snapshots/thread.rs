@@ -20,7 +20,8 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 /// How long one step of the worker may take before the watchdog reports a stall. This is enough
-/// time to write and sync 1 MiB, and to free a large copy of the store whose snapshot is complete.
+/// time to write and sync 1 MiB, and to free the in-memory view of a large store once its snapshot
+/// has been written.
 const STEP_MAX: Duration = Duration::from_secs(5);
 
 /// How long shutdown waits for the current step. Unfinished files are deleted at the next startup.

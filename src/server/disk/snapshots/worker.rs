@@ -68,7 +68,8 @@ pub struct SnapshotWorker {
     /// Notes that could not be written to disk. Each step retries the write. The notes record
     /// whether this node's store was copied from a peer, and which peers have a different store.
     unwritten_notes: Option<StoreNotes>,
-    /// Whether the sender has yet to read the sizes of the files again.
+    /// Whether `sender` failed to refresh its recorded sizes of the snapshot files. Each step
+    /// retries the refresh.
     are_sizes_outdated: bool,
     /// A [`RebuildStep::LoadOwn`] that failed with a retryable error, and the time of the failure.
     postponed_load: Option<(RebuildStep, Duration)>,
@@ -437,7 +438,8 @@ impl SnapshotWorker {
             }
             Err(error) => {
                 self.folder.remove_unfinished(WRITTEN);
-                // Make room for the next attempt by deleting the file that was kept for inspection.
+                // Make room for the next attempt by deleting the last snapshot of a discarded
+                // store, which is kept only for inspection.
                 if matches!(&error, SnapshotError::Io { source, .. } if is_out_of_space(source)) {
                     self.folder.remove_unfinished(DISCARDED);
                 }

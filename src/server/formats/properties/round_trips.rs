@@ -78,8 +78,8 @@ fn check_request(mut framed: RequestFrame) {
     let bytes =
         written(|out| encode_framed(framed.id, framed.timeout, &framed.client_request, out));
     assert_eq!(rpc_size::refusal(&bytes), Ok(None));
-    // Reads that existed in the first release use that release's encoding, unless they are dated.
-    // It has no request id, and an empty `after` is decoded as `None`.
+    // Reads that existed in the first release use that release's encoding, unless `sent_after` is
+    // set. That encoding has no request id, and decodes an empty `after` as `None`.
     if framed.client_request.request.properties().is_plain
         && !framed.client_request.writes()
         && framed.client_request.sent_after.is_none()

@@ -135,7 +135,8 @@ impl Output {
     /// Finishes the session. The client receives any queued output and the exit status, and the
     /// channel then closes. This method does not wait for delivery.
     pub async fn finish(self, exit: u32) {
-        // Disable direct writes permanently, so that no output can follow the exit status.
+        // Disable direct writes permanently, so that no output can follow the exit status. The byte
+        // that is announced here is never queued, so this hold is never released.
         self.hold(1);
         let _ = self.put(OutputEvent::Exit(exit)).await;
     }

@@ -93,7 +93,8 @@ pub struct Driver<L, P, W> {
     /// Compares this node's chosen entries with those of its peers.
     histories: Histories,
     network: Network<P>,
-    /// Raises the cluster version until the cluster can serve requests, which wait in `held`.
+    /// Raises the cluster version if it is too low to serve requests. Meanwhile, the requests wait
+    /// in `held`.
     raise: Raise,
     held: HeldRequests,
     proposals: ProposalQueue,

@@ -106,7 +106,8 @@ impl WriteProbe {
         }
     }
 
-    /// Records that a client's write is pending, even if no leader has received it.
+    /// Records that a client's write is pending, even if no leader has received it. This only keeps
+    /// `unserved` from expiring, and has no effect if `unserved` is not set.
     pub(super) fn write_is_pending(&mut self, now: Duration) {
         self.unserved = self.unserved.map(|_| now);
     }
@@ -114,6 +115,8 @@ impl WriteProbe {
     /// Records the latency of the clients' own writes, when no-ops cannot be used.
     fn time_clients(&mut self, clients: &Latencies, bound: Duration, now: Duration) {
         let is_stale = self.timed_client.is_some_and(|when| now >= when + CLIENT_RESULT_TTL);
+        // Discard the latency results if they are too old, or if a no-op is still pending from the
+        // time when this node had a role. The node would never see that no-op being applied.
         if is_stale || self.batch.is_some() {
             let WriteProbe { timeout, unserved, .. } = *self;
             *self = WriteProbe { timeout, unserved, ..WriteProbe::default() };

@@ -107,7 +107,8 @@ impl DriverObserver {
         match message {
             Message::Pledge(Pledge::Promise { ballot, .. }) => self.promised(*ballot),
             // Skip this node's votes for its own proposals, which `Note::AcceptedItself` has
-            // already counted.
+            // already counted. A ballot's incarnation identifies the process that issued it, so a
+            // ballot with the incarnation of `prepared` is this node's own.
             Message::Pledge(Pledge::Accepted { ballot, first, last, .. })
                 if self.prepared.is_none_or(|(own, _)| own.incarnation != ballot.incarnation) =>
             {

@@ -97,8 +97,9 @@ pub fn lane(message: &PeerMessage, bytes: usize) -> Lane {
         {
             Lane::Bulk
         }
-        // A write waits for the result of its check, and a lease may expire if the response to its
-        // renewal is delayed. Neither may wait behind large responses.
+        // `Passed` tells a node without a store that a write fits in the store, and the write waits
+        // for that response. Similarly, a lease may expire if the response to its renewal is
+        // delayed. Neither may wait behind large responses.
         PeerMessage::Answer(StoreAnswer::Answered { answer: Answer::Passed { .. }, .. }) => {
             Lane::Consensus
         }

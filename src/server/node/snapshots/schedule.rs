@@ -212,6 +212,8 @@ impl DueSnapshots {
         if planted!(SnapshotWithoutNextMembers) {
             configurations.truncate(1);
         }
+        // `counted` is 0 because the sum is reset at a scheduled snapshot. For an unscheduled
+        // snapshot, `repair::from_memory` replaces it with the current sum.
         let head = SnapshotHead {
             cluster: self.genesis.cluster,
             point: SnapshotPoint { slot, configurations },

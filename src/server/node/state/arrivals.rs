@@ -34,9 +34,12 @@ const DRAIN_TICKS: u64 = ticks(Duration::from_secs(6));
 /// Past times are kept long enough to date a write whose SSH login took this many ticks.
 const LOGIN_TICKS_MAX: u64 = ticks(Duration::from_secs(120));
 
-/// A write may be a retry of an attempt that was applied this long before, in nanoseconds. The rest
-/// of the retention period is left for the age of the node's knowledge, and for committing the
-/// write. A write that takes longer is refused only if the store drops ids at their minimum age.
+/// Each date is moved back by this many nanoseconds, because the write may be a retry of an attempt
+/// that was applied that long ago.
+///
+/// The value is 20 seconds less than the minimum retention period of request ids. Those seconds
+/// allow for the time that the node knows being out of date, and for committing the write. A write
+/// that needs longer is refused only if the store drops ids at their minimum age.
 const RETRY_AGE_MAX: u64 = REQUEST_ID_KEPT_MIN - 20 * 1_000_000_000;
 
 /// How often a node without a log asks for the replicated time, once it has had a response.

@@ -52,7 +52,7 @@ pub enum RequestError {
     Busy(String),
     /// The user's rate limit refused the write. It was definitely not applied.
     RateLimited,
-    /// The node refuses a poll, because another node is more current.
+    /// The node refuses a watch's poll for events, because another node is more current.
     Behind,
     /// There is no space for the data that the request adds. It was definitely not applied.
     NoSpace {
@@ -162,7 +162,8 @@ pub struct Write {
     /// An idempotency key: a retry with the same id gets the outcome of the first attempt.
     pub request_id: Option<String>,
     /// A replicated time before which no copy of the write was sent. The client may supply it. When
-    /// the write arrives, the driver lowers it to what the node itself can vouch for.
+    /// the write arrives, the driver computes its own lower bound (see `arrivals`), and keeps the
+    /// earlier of the two times.
     pub sent_after: Option<ClusterTime>,
     /// The deadline, on the node's clock.
     pub deadline: Duration,
@@ -278,8 +279,8 @@ pub enum Event {
     RollbackCheck(NodeId, HighestPledge),
     /// A peer's request or response in a comparison of chosen entries.
     History(NodeId, HistoryMessage),
-    /// An operator's request to vote although the log may be an old copy. The reply is whether the
-    /// acceptor was waiting.
+    /// An operator's request to vote although the log may be an old copy. This ends the acceptor's
+    /// wait for its peers to check the log. The reply is false if there was no such wait.
     AcceptLog(Reply<bool>),
     /// The log is durable up to this position. Also holds the duration of the sync.
     Persisted(LogPosition, Duration),

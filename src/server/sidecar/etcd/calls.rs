@@ -268,8 +268,8 @@ async fn admit(
 /// none.
 ///
 /// A call first waits up to `TIMEOUT` if the sidecar has only just started, so that a restart fails
-/// no call. A stream that does not require a leader waits in any case, because its client would
-/// retry in a tight loop.
+/// no call. A stream that does not require a leader gets this wait at any time, and not only after
+/// a start. If it were rejected at once, its client would retry in a tight loop.
 async fn wait_until_ready(etcd: &Etcd, method: Method, needs_leader: bool) -> Result<(), Status> {
     // Serve `Authenticate` even if the sidecar is not ready. etcd's Go client logs in before
     // resuming a stream, and abandons the stream if the login fails.
@@ -354,8 +354,9 @@ async fn stream(
         status = when_woken(interrupted) => status,
     };
 
-    // Report two temporary errors as retryable: "no leader", unless the client requires a leader
-    // and there really is none, and a denial that is caused by the sidecar's own credentials.
+    // Replace two temporary errors with the retryable `NOT_SERVED`. The first is "no leader", which
+    // is kept only if the client requires a leader and there really is none. The second is a denial
+    // that is caused by the sidecar's own credentials.
     let lacks_leader = needs_leader && !*etcd.has_leader.borrow();
     let is_unexpected = status == Status::NO_LEADER && !lacks_leader;
     let is_transient = is_unexpected || (status == Status::DENIED && etcd.is_key_rejected());

@@ -111,7 +111,9 @@ impl Etcd {
         let may_write = txn.may_write();
         let txn = Arc::new(txn);
         // A result that the node has truncated must be completed page by page, which needs a
-        // permit. The loop repeats a read whose large result lacks memory or that permit.
+        // permit. If a read returns a large result while the connection has no memory for it, or
+        // while that permit is unavailable, the loop discards the result, waits, and repeats the
+        // read.
         let mut permit = None;
         let mut needs_permit = false;
         loop {

@@ -7,8 +7,8 @@ use super::command::{KEY_BYTES_MAX, LimitError};
 use super::range::{At, KeyRange, LeaseId};
 use super::txn::{Attach, Op, Target, Txn};
 
-/// A fixed size added for each part, so that a request's size limit also bounds its number of
-/// parts.
+/// A fixed size added for each `Reads`, `Writes` and `Compares` part, so that a request's size
+/// limit also bounds its number of operations and conditions.
 pub(super) const PART_BYTES: usize = 16;
 
 pub(super) fn limit(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), LimitError> {

@@ -102,6 +102,8 @@ impl History {
 
         let first_age_millis = self.get(0).map_or(0, |oldest| age(oldest, now));
         let step = (context.bytes_max / FREE_SPACE_STEPS).max(1);
+        // `room` is the free space under the history's own memory limit, and `store_room` is the
+        // free space under the memory limit of the whole store.
         let [room, store_room] = [context.bytes_max, context.free_bytes]
             .map(|bytes_max| self.headroom_from(start, bytes_max) / step * step);
         Ok(Changes { changes, next, last, first: self.first, first_age_millis, room, store_room })

@@ -1,5 +1,6 @@
 //! What clients and servers both need in order to talk to each other: the command language, the
-//! frames, the SSH connections and their keys. `src/lib.rs` describes the modules.
+//! frames, the SSH connections and their keys. The modules are described in the top-level package's
+//! `src/lib.rs`.
 
 #![allow(
     missing_docs,

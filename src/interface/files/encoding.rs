@@ -1,7 +1,8 @@
 //! Converts text files to UTF-8.
 //!
 //! A file is read as UTF-8 unless it starts with the byte-order mark of UTF-16, which Windows tools
-//! often write. A mark is removed. Other encodings are rejected, and never guessed.
+//! often write. Any byte-order mark is removed from the text. Other encodings are rejected, and
+//! never guessed.
 
 use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 use std::borrow::Cow;

@@ -208,8 +208,9 @@ impl QueueEntry {
                     return Ok(true);
                 }
                 Standing::Gone => return Ok(false),
-                // The deadline does not interrupt this read, or `--wait 0s` could not take a free
-                // lock. So the read is retried only if there is no deadline.
+                // The deadline must not interrupt this read, because `--wait 0s` could then fail to
+                // take a free lock. Retries could run far past the deadline, so the read is retried
+                // only if there is no deadline.
                 Standing::Unknown => {
                     read = match until {
                         Some(_) => self.read_standing(cluster).await?,
@@ -258,8 +259,9 @@ impl QueueEntry {
             }
         };
 
-        // If the client is tied to one node, its user repeats the request at another node. Leave
-        // the key in the queue, so that the repeated request keeps its position.
+        // A client that is connected to a single node cannot fail over by itself, so its user is
+        // expected to repeat the request at another node. Leave the key in the queue, so that the
+        // repeated request keeps its position.
         let is_late = until.is_some_and(|until| until.left().is_zero());
         if cluster.is_one_node() && is_transient(&failure) && !is_late {
             self.may_be_queued = false;

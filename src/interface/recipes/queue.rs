@@ -1,6 +1,7 @@
 //! Lists the holders and waiters of a lock, together called its *contenders*.
 //!
-//! The queue of the lock `NAME` consists of its candidates, ordered by create revision.
+//! The queue of the lock `NAME` consists of its *candidates*, ordered by create revision. These are
+//! the keys that the contenders have created under the prefix `NAME/`.
 
 use super::KvClient;
 use super::candidates::{self, Candidates};
@@ -138,6 +139,7 @@ pub async fn explained(cluster: &dyn KvClient, plan: &LockPlan, mut failure: Fai
     if failure.code != Code::NotAcquired || plan.conflict.is_quiet {
         return failure;
     }
+    // A plan has a value only if it is for an election.
     let reading = async {
         let mut queue =
             Queue::without_leases(cluster, &plan.name, plan.value.is_some()).await.ok()?;

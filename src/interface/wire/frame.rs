@@ -29,7 +29,10 @@ pub const BODY_BYTES_MAX: usize = FRAME_BYTES_MAX - VERSION_AND_KIND_BYTES;
 pub const FRAME_VERSION: u8 = 1;
 
 /// The oldest and the newest supported version of the peer protocol. Both are sent in [`Hello`].
-/// Every release that speaks protocol 7 supports cluster version 7.
+///
+/// Every release that speaks protocol 7 also supports cluster version 7 (the version of the
+/// replicated data formats). A node may therefore raise the cluster to that version without asking
+/// its peers.
 pub const PROTOCOL_VERSIONS: (u16, u16) = (7, TIME_PROTOCOL);
 
 /// The first protocol version in which a node without a log can ask for the replicated time.

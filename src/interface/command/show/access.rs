@@ -9,9 +9,11 @@ use std::collections::BTreeSet;
 pub struct AccessReport {
     /// A digest of the revocations in the active trust bundle.
     pub revocations_digest: String,
-    /// A digest of the plain keys and the company CAs, with their permissions.
+    /// A digest of the users' authorized keys (which log in without a certificate) and of the
+    /// trusted external CAs, with their permissions.
     pub logins_digest: String,
-    /// A signed bundle from the log that the node has refused, although it has a new revocation.
+    /// A signed trust bundle that was published in the replicated log, and that the node has
+    /// refused. It is reported only while it has a revocation that the node's active bundle lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unmerged_bundle: Option<String>,
     /// The certificate names of the connected sidecars. Only an administrator sees them.

@@ -26,7 +26,7 @@ pub enum Field {
     /// Keys, and whether to show their values. They are converted one at a time while they are
     /// written, because a long `List` would need several times their memory.
     Items(Vec<Item>, bool),
-    /// Leases, which are written in the same way.
+    /// Leases. Like `Items`, they are converted one at a time to save memory.
     Leases(Vec<LeaseInfo>),
 }
 

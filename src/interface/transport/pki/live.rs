@@ -127,7 +127,8 @@ pub struct ClientLogin {
     pub(crate) source: IpAddr,
     pub(crate) at: SystemTime,
     pub principal: Principal,
-    /// The certificate with which the client has logged in, if a renewal has replaced it.
+    /// The certificate with which the client originally logged in. It is set only after a renewal
+    /// has put a newer certificate in `credential`.
     first: Option<Box<Certificate>>,
 }
 
@@ -200,7 +201,9 @@ impl ClientLogin {
     /// or key ID. Its CA is not checked, because a rotation revokes the old CA.
     fn is_first_revoked(&self, trust: &Trust) -> bool {
         let Some(first) = &self.first else { return false };
-        // A renewal by an external CA keeps the key ID, and its serial numbers are its own.
+        // Skip a certificate from an external CA. Its renewal has the same key ID, so a revocation
+        // of that ID also rejects the current certificate. Its serial number comes from the
+        // external CA, so the serial numbers revoked for the operator CA do not apply to it.
         !is_company_user(first)
             && trust
                 .bundle

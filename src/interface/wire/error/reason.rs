@@ -1,8 +1,9 @@
 //! The cases of an error code to which a program reacts in a special way.
 //!
 //! In JSON, a failure names its reason in the field `reason`. RPC frames and text output have no
-//! such field, so there, fixed words in the message stand for the reason. Only this file reads or
-//! defines those words. They must not change, because clients of 0.6.0 search for them too.
+//! such field. In those formats, the reason is recognized by fixed words in the message. Only this
+//! file reads or defines those words. They must not change, because clients of 0.6.0 search for
+//! them too.
 
 use super::Code;
 

@@ -14,13 +14,17 @@ use std::time::{Duration, UNIX_EPOCH};
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-/// How often one certificate is presented. A node may refuse it at first, for example because the
-/// node has not loaded a new CA yet. Each attempt uses one of the connection's limited channels.
+/// The maximum number of attempts to present one certificate. A node may refuse it at first, for
+/// example because the node has not loaded a new CA yet. Each attempt uses one of the connection's
+/// limited channels.
 const ATTEMPTS_MAX: u32 = 10;
 
 /// Spawns tasks that keep the certificate of `connection` up to date with the files of `node`,
-/// until the connection is dropped. Any of the identities may have logged in, so each certificate
-/// is followed. The node refuses those for other keys.
+/// until the connection is dropped.
+///
+/// The connection may have logged in with any of the client's identities, so one task polls the
+/// certificate of each. Presenting the wrong one is harmless: the node refuses a certificate for
+/// any key other than the one that logged in.
 pub(super) fn follow_files(connection: &Arc<Connection>, node: &Node) {
     if node.has_files() {
         for index in 0..certificates(node).count() {
@@ -41,7 +45,8 @@ async fn poll_files(connection: Weak<Connection>, node: Node, index: usize) {
     loop {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default();
         let left = Duration::from_secs(in_use.valid_before()).checked_sub(now);
-        // After the expiry, the node has closed the connection, unless the clocks differ.
+        // Once the certificate has expired, poll slowly. The node has closed the connection by
+        // then, unless its clock differs from ours.
         let interval = left.map_or(POLL_INTERVAL_MAX, |left| left / 4);
         tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         let Some(connection) = connection.upgrade() else { return };

@@ -136,8 +136,8 @@ fn over_budget(budget: Budget) -> Failure {
     Failure::new(Code::TooLarge, format!("the transaction {what}; nothing was written"), hint)
 }
 
-/// The error for a variant that a match in this file does not list. Rust requires a wildcard arm
-/// for the non-exhaustive enums of another crate, and clippy checks that the arm is never reached.
+/// The internal error for a refusal that should never reach this module. The only such refusal is
+/// `Refusal::TooLate`, which the node converts to a `RequestError` before it replies.
 fn unknown_result() -> Failure {
     Failure::new(Code::Internal, "the request has an unknown result", "report this as a defect")
 }

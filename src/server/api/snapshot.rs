@@ -82,7 +82,8 @@ pub(super) async fn save<B: Backend>(
     // of all keys that were overwritten during the backup.
     let encoding = tokio::task::spawn_blocking(move || {
         // `with` returns `None` if the node has revoked the snapshot, and the thread then returns
-        // false. The thread owns the permit, so that the backup counts until the thread is done.
+        // false. The thread owns the permit, so that the backup counts against `BACKUPS_MAX` until
+        // the thread is done.
         while let Some(chunk) = stream.with(Iterator::next) {
             if chunk.is_none_or(|chunk| sender.blocking_send(chunk).is_err()) {
                 return (true, permit);

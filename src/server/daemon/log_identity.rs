@@ -14,8 +14,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often the record is compared with the log, which gets new segments as it grows. A failed
-/// write is repeated at the same interval.
+/// How often `log/identity` is refreshed. The file describes the log's newest segment, so it
+/// becomes outdated as the log grows. A failed write is repeated at the same interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Tells the driver of any signs found at startup that its log cannot be trusted (`doubts`), and
@@ -36,7 +36,10 @@ async fn keep_recorded(directory: PathBuf, mut doubts: watch::Receiver<LogDoubts
     let mut has_failed = false;
     loop {
         let LogDoubts { risk, diverged_at } = *doubts.borrow_and_update();
-        // A node that has diverged never votes again, so its check no longer matters.
+        // While `risk` is set, leave the file alone, so that a restart still finds the log suspect.
+        // The exception is a log that has *diverged*: it contradicts the majority's history. That
+        // fact must be saved, and the risk no longer matters, because such a node never votes
+        // again.
         if risk.is_none() || diverged_at.is_some() {
             let record = move || (recorder.record(diverged_at), recorder);
             let Ok((recorded, returned)) = tokio::task::spawn_blocking(record).await else {

@@ -138,7 +138,8 @@ impl KvClient for Requests<'_> {
 }
 
 impl Console for SocketConsole<'_> {
-    /// Imports on the socket are forwarded to a node.
+    /// The limit is never used, because the sidecar forwards an import on the socket to a node
+    /// instead of running it here.
     fn import_bytes_max(&self) -> usize {
         0
     }
@@ -213,8 +214,9 @@ pub(super) async fn serve(
     command::run(requests, recipe, Style::Lines(format), &console).await
 }
 
-/// Waits for a lock with the client's own lease, and passes the outcome to `respond`. Afterwards,
-/// leaves the queue if that is still necessary.
+/// Waits for a lock with the client's own lease, and passes the outcome to `respond`. If the
+/// request has ended without the lock, and its key may still be in the lock's queue, this function
+/// also removes that key.
 pub(super) async fn take_lock<F: Future<Output = ()>>(
     context: &Context,
     (plan, lease, format): (&LockPlan, LeaseId, Format),

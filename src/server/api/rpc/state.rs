@@ -78,7 +78,9 @@ pub(super) enum Handling {
     Renewal,
     /// A watch poll and its start position. If the channel is full, the response omits the events,
     /// and the client polls again from that position.
-    /// The second field is set while the poll has credit for a further page.
+    ///
+    /// The second field is set while the client's *credit* (an allowance of pages and bytes) lets
+    /// the node send a further page of events without waiting for another poll.
     Poll(Position, Option<Box<Push>>),
     /// A read and its frame. If the channel is full, a large response is dropped and the read is
     /// repeated later.

@@ -27,7 +27,8 @@ use tokio::task::spawn_blocking;
 const LEASES_TIMEOUT: Duration = Duration::from_millis(1200);
 
 impl<B: Backend> Executor<B> {
-    /// Returns the busiest tenants that the client may see.
+    /// Returns the busiest tenants that the client may see. `rows_max` limits an admin's report.
+    /// For any other client, the limit is always `ROWS_MAX`.
     pub(in crate::api) async fn users(
         &self,
         access: &Access,
@@ -45,6 +46,9 @@ impl<B: Backend> Executor<B> {
         let census = with_deadline(deadline, census, late).await?;
         let is_admin = *access.caller().visibility() == Visibility::Admin;
         let own = (!is_admin).then(|| access.tenant().to_string());
+        // `paxos users` sets no limit, and only an admin may get a report of that size. Other
+        // clients see only their own certificate, but that can still mean many rows: each user of a
+        // sidecar has a row, and any client can claim to act for any user.
         let rows_max = if is_admin { rows_max } else { ROWS_MAX };
         Ok(self.workers.run(access.tenant(), move || census.report(own.as_deref(), rows_max)).await)
     }

@@ -16,7 +16,8 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The end offset of a prefix or suffix, and its first four bytes.
+/// The end offset of a suffix, and its first four bytes. The mark of the prefix holds only an end
+/// offset, and zero in place of the four bytes.
 type Mark = [u8; 8];
 
 /// The keys of one tree node.

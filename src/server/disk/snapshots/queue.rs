@@ -138,9 +138,8 @@ impl SnapshotQueue {
         self.state().logged = bytes;
     }
 
-    /// Returns how many bytes have been appended to the log since the current snapshot was taken.
-    /// The current snapshot is the one being written. Returns `None` if the next snapshot is
-    /// already queued.
+    /// Returns how many bytes have been appended to the log since the node took the snapshot that
+    /// is now being written. Returns `None` if the next snapshot is already queued.
     pub(super) fn logged(&self) -> Option<u64> {
         let state = self.state();
         state.snapshot.is_none().then_some(state.logged)

@@ -94,7 +94,8 @@ impl Outbox {
         self.ready.notify_one();
     }
 
-    /// Records whether the connection is up. Unless it stays up, all queued messages are dropped.
+    /// Records whether the connection is up. All queued messages are dropped, unless the connection
+    /// was already up and still is.
     pub(super) fn set_up(&self, up: bool) {
         let mut state = self.lock();
         if up && state.up {

@@ -43,8 +43,9 @@ impl CurrentLogin {
 
     /// Returns why an unauthenticated connection must be closed. Never returns after a login.
     ///
-    /// `call` is set on a [call-back](crate::network::call_backs). That permit counts the pending
-    /// call-backs to the peer, and is released at the login.
+    /// `call` is set on a [call-back](crate::network::call_backs). It is a permit that counts this
+    /// connection among the pending call-backs to the peer, and it is released once the peer has
+    /// logged in.
     pub(super) async fn until_aborted(
         &self,
         settings: &Settings,

@@ -99,8 +99,10 @@ impl Admission {
         let now = store.time().0;
         let budget = self.pressure_limit.map(|limit| (IdBudget::new(store, limit), limit));
 
-        // A request id is either a sequence number in the client's own session, for which the store
-        // keeps an outcome, or an ordinary id. Sequence number 0 only opens the session.
+        // Charge the tenant for what the store keeps in order to deduplicate retries. If the
+        // request id is a sequence number in the client's own session, that is the write's outcome.
+        // Otherwise it is the id itself. Sequence number 0 only opens the session, so it is treated
+        // as an ordinary id.
         if let Some(id) = &command.request_id {
             match ClientSequence::of(id, store.cluster_version()).filter(|it| it.sequence > 0) {
                 Some(numbers)

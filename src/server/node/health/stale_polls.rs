@@ -20,8 +20,9 @@ use crate::tenants::fair_queue::ConnectionKey;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long a peer must seem better before polls are refused. If a fault affects all nodes, the
-/// peer reports it within this time.
+/// How long a peer must seem better before polls are refused. The delay avoids useless refusals
+/// when a fault affects all nodes: within this time the peer reports the fault too, and stops
+/// counting as better.
 const CONFIRMED_AFTER: Duration = Duration::from_millis(2_500);
 
 /// The length of a round. It exceeds the time for which a peer holds a forwarded poll, so that each
@@ -32,7 +33,8 @@ const ROUND: Duration = Duration::from_millis(1_500);
 const ROUND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time before the first round of a client that connects although the node is already behind.
-/// That client may be unable to reach any other node.
+/// Such a client may be unable to reach any other node, so its polls are served for a while before
+/// any are refused.
 const NEWCOMER_DELAY: Duration = Duration::from_secs(5);
 
 /// A leader relies on a follower only if it has heard from it within this time.

@@ -8,8 +8,9 @@
 //!
 //! A node that does not know the cluster to be at that version takes two steps:
 //!
-//! 1. It queries a store for the version, with a linearizable read. The node may only be lagging,
-//!    or may have no log to learn the version from, and should then write nothing.
+//! 1. It queries a store for the version, with a linearizable read. This avoids needless writes.
+//!    The cluster may already be at that version without this node knowing, because the node is
+//!    lagging or has no log to learn the version from.
 //! 2. If the version is too low, it proposes all missing raises at once. The outcome of the last
 //!    one is the resulting version. If raises were reordered, the node repeats this step.
 //!

@@ -45,7 +45,9 @@ pub fn take_up(
             "unsafe recovery: the cluster continues with the surviving nodes"
         );
     }
-    // The operator has chosen this log, so it must not wait for the nodes that are lost.
+    // Delete the file `log/identity`, from which the node could conclude that its log may have been
+    // rolled back. The node would then wait to check the log with its peers, which may be lost. The
+    // operator has chosen this log, so that check is not needed.
     let directory = data_dir.join("log");
     identity::forget(&directory).map_err(|source| FoundingError::Io {
         action: "delete the identity of",

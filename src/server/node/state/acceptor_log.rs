@@ -31,8 +31,9 @@ const PLEDGES_WAITING_MAX: usize = 16 * 1024;
 /// entries.
 const LEARNED_SYNC_AFTER: Duration = Duration::from_secs(1);
 
-/// How long chosen entries may stay unsynced before the disk is suspected of hanging. No request
-/// waits for that sync, so a disk that is merely slow must not make the node unready.
+/// How long chosen entries may stay unsynced before the disk is suspected of hanging. The limit is
+/// generous, so that a disk that is merely slow does not make the node unready. A slow sync of
+/// these entries is harmless, because no request waits for it.
 const LEARNED_SYNC_MAX: Duration = Duration::from_secs(6);
 
 /// Entries that are chosen, and whose records are not durable yet.

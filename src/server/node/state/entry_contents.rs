@@ -6,7 +6,8 @@ use paxos_ssh_core::codec::marks::{decode_renewal, decode_upkeep, split_mark, sp
 use paxos_ssh_core::paxos::message::{Entry, Payload};
 use paxos_ssh_core::store::machine::Contents;
 
-/// Decodes the parts of an entry that this node needs.
+/// Decodes the parts of an entry that this node needs. A node without a store does not execute
+/// clients' commands, so it decodes a `Command` only if that publishes a trust bundle.
 #[inline]
 pub(super) fn contents(entry: &Entry<Bytes>, has_store: bool) -> Contents {
     let Payload::Command(bytes) = &entry.payload else { return Contents::default() };

@@ -263,7 +263,9 @@ impl PeerTable {
         match message {
             Message::Statement(Statement::HeartbeatAck { ballot, round, chosen, disk, .. }) => {
                 (peer.chosen, peer.disk) = (Some(*chosen), *disk);
-                // A round number that holds a token marks a read request, not an acknowledgement.
+                // A follower also uses `HeartbeatAck` to request a read, and then puts the read's
+                // token in `round`. Such a message responds to no heartbeat, so it has no round
+                // trip to measure.
                 if token_in(*round).is_none()
                     && let Some((_, _, sent)) =
                         self.heartbeats.iter().rfind(|(b, r, _)| r == round && b == ballot)
@@ -437,8 +439,8 @@ impl PeerTable {
         self.spaces.retain(|id, _| contacts.contains(id));
     }
 
-    /// Called when another node becomes leader. Resets each peer's round-trip estimate to the
-    /// shortest round trip measured.
+    /// Called when another node becomes leader. Resets each peer's round-trip estimate to
+    /// `quickest`, the shortest round trip that this node measured as the leader.
     ///
     /// Load may have inflated the estimates while this node was the leader. As a follower it takes
     /// no new samples, so without the reset its election timeout would stay too long.

@@ -27,10 +27,12 @@ use tokio::sync::watch;
 /// id by which it could be settled.
 const LOST_AFTER: Duration = Duration::from_secs(120);
 
-/// The memory for writes with an unknown outcome. Beyond it, a delete first settles the oldest.
+/// The memory limit for tracking writes with an unknown outcome. Above the limit, a new delete must
+/// settle the oldest of those writes before it is sent.
 const UNKNOWN_BYTES_MAX: usize = 4 << 20;
 
-/// The approximate memory of a tracked write, without its steps.
+/// The approximate memory of a tracked write, without its *steps*: the individual things that the
+/// write may do, such as removing a key.
 const WRITE_BYTES: usize = 768;
 
 /// How many writes one request settles at a time.
@@ -364,11 +366,13 @@ async fn use_up(
         match failure.code {
             // The id was used for another request, so the earlier write has been applied.
             Code::Usage => return Ok(()),
-            // The id's session does not accept it any more. A node reports the end of its own
-            // session with the same code, but only once.
+            // If the session that the id belongs to has expired, the earlier write can no longer be
+            // applied. A node returns the same code when its own session has expired, but only
+            // once, so retry once to tell the two cases apart.
             Code::SessionExpired if has_expired => return Ok(()),
             Code::SessionExpired => has_expired = true,
-            // A user who may not even read cannot have deleted anything.
+            // The nodes accept the user's key, so it is this request that was denied. A user who
+            // may not even read cannot have deleted anything.
             Code::Denied if !cluster.client_for(user).is_refused() => return Ok(()),
             Code::Denied => return Err(failure),
             Code::NoQuorum | Code::UnknownOutcome => {

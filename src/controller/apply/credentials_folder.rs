@@ -1,12 +1,14 @@
 //! Writes everything that a client needs into one folder: its private key, its certificate,
 //! `known_hosts` and an `ssh_config`.
 //!
-//! Running clients read these files again, so every file is replaced by a rename. All new files are
-//! written before the first rename, so that a full disk cannot leave a new key with an old
-//! certificate. A client that reads between two renames succeeds at its next attempt.
+//! A client may reread these files at any time while it runs, so each file is replaced atomically,
+//! by a rename. All new files are written before the first rename, so that a full disk cannot leave
+//! a new key with an old certificate. A client that reads between two renames succeeds at its next
+//! attempt.
 //!
 //! Root may write to a folder that belongs to an application, which can change it at any moment. So
-//! the folder is opened once, no symlink is followed, and only text that was checked is copied.
+//! the folder is opened once, no symlink is followed, and an existing file is not read again
+//! between checking its text and writing that text back.
 
 use crate::facts::cluster::Cluster;
 use crate::host::unless_missing;

@@ -154,9 +154,9 @@ impl Cluster {
     }
 
     /// Returns the connection details of the inventory's nodes. If the inventory changes a node's
-    /// address, the old address is included too. This requires that the node's host holds this
-    /// cluster, because the old address could otherwise lead to another cluster's node of the same
-    /// name.
+    /// address, the old address is included too, but only if the node's host is known to hold a
+    /// node of this cluster. The old address could otherwise lead to another cluster's node of the
+    /// same name.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
         // `Contact::of` is slow the first time it is called for an outbound-only node
         // (`dials_out`), because it logs in to the host to test SSH port forwarding. It caches the

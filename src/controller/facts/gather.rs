@@ -207,8 +207,9 @@ fn with_bundles_from_log(
     Ok(facts)
 }
 
-/// Returns the unrevoked keys of the nodes in `removed`. If another copy of the keys directory has
-/// added a member, its key is taken from the certificates on the hosts.
+/// Returns the unrevoked keys of the nodes in `removed`. A member's key may be missing from the
+/// local keys directory, because the member was added by an operator who has a separate copy of
+/// that directory. The key is then taken from the certificates on the hosts.
 fn unrevoked_keys(
     cluster: &Cluster,
     keys: &ClusterKeys,
@@ -435,8 +436,8 @@ fn query_running_nodes(
 
     facts.voteless = voteless(&responses, facts.leader.as_deref());
     // If a node is stopped on its host but the leader reports it as connected, the leader must be
-    // connected to a clone. Remove such a node from `voteless` (the nodes that cannot vote),
-    // because the leader's report is about the clone.
+    // connected to a clone: another process with the same node identity. Remove such a node from
+    // `voteless` (the nodes that cannot vote), because the leader's report is about the clone.
     facts.voteless.retain(|name| {
         let is_stopped = |it: &NodeFacts| it.running.is_none() && it.unreachable.is_none();
         let is_connected = facts.leader.is_some() && !facts.down.contains(name);

@@ -26,8 +26,9 @@ pub struct OtherBinary {
 }
 
 impl OtherBinary {
-    /// The default for a response that lacks the description. The response comes from the installed
-    /// binary itself, and only releases after [`OLDEST_RELEASE`] describe themselves.
+    /// The default for `HostState::other_binary`, if a host's response lacks that field. The
+    /// response comes from the installed binary itself, and every release after [`OLDEST_RELEASE`]
+    /// sends the field. A binary that omits it is therefore assumed to be of that oldest release.
     pub(crate) fn of_oldest_release() -> Option<OtherBinary> {
         let cluster_versions = (1, SERVING_VERSION);
         Some(OtherBinary { version: OLDEST_RELEASE.to_owned(), cluster_versions })

@@ -32,9 +32,8 @@
 //! [`ca_stages`] implements the stages of a CA rotation. `openssh` writes the OpenSSH client files,
 //! and `archive` keeps replaced certificates. `newer` brings the directory up to date with the
 //! hosts, using `merge`. `inherited` keeps revocations across a restore. `supplied` recognises the
-//! operator's own keys. `files`, `lock`, `ignored` and `error` are helpers.
-//! `narrowing` revokes the earlier certificates of a name whose permissions are reduced.
-//! `repair` replaces lost CAs.
+//! operator's own keys. `files`, `lock`, `ignored` and `error` are helpers. `narrowing` revokes the
+//! earlier certificates of a user whose permissions are reduced. `repair` replaces lost CAs.
 //!
 //! [`rotation`](crate::apply::rotation) changes the keys of a running cluster.
 
@@ -215,8 +214,9 @@ impl ClusterKeys {
         &self.root
     }
 
-    /// Returns whether `root` is a current or former root key of the cluster. This is true for any
-    /// revoked key, so never use it to verify a signature.
+    /// Returns whether `root` is a current or former root key of the cluster. Every revoked key
+    /// counts as a former root key, so never use this function to decide whether to trust a
+    /// signature.
     pub fn had_root(&self, root: &PublicKey) -> bool {
         let named = self.bundle.roots(&self.root);
         named.iter().any(|ours| ours.key_data() == root.key_data()) || self.revokes(root)

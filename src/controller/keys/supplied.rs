@@ -93,8 +93,9 @@ pub(crate) fn files(directory: &Path, cluster: &str) -> Vec<PathBuf> {
     [ca_files(directory, cluster, &CaRole::ALL), people_files(directory, cluster)].concat()
 }
 
-/// Renames the supplied CA keys, so that a new cluster in this directory does not adopt them. The
-/// new cluster starts without revocations, and would accept the revoked certificates again.
+/// Renames the supplied CA keys, so that a new cluster in this directory does not adopt them. A new
+/// cluster starts without revocations, so with the same CAs it would accept the certificates that
+/// the old cluster had revoked.
 pub(crate) fn retire_cas(directory: &Path, cluster: &str) -> io::Result<()> {
     set_aside(&ca_files(directory, cluster, &[CaRole::Host, CaRole::Peer, CaRole::Operator]))
 }

@@ -161,6 +161,8 @@ impl SimulatedCluster {
             }
             _ => return Ok(()),
         }
+        // This step counts as a membership change, so names that were removed before the plan may
+        // now be reused.
         self.last_removed.clear();
         self.must_serve(step)
     }

@@ -44,7 +44,7 @@ pub(crate) fn cluster_version(responses: &BTreeMap<String, NodeResponse>) -> Res
 ///
 /// The fallback must read the disks of a phase-1 quorum of acceptors. Such a quorum overlaps the
 /// quorum that accepted the last version change, so at least one of the disks holds the latest
-/// version.
+/// version. The fallback must also read the disk of at least one learner.
 pub(super) fn reported_or_stored_version(cluster: &Cluster) -> Result<u16, Failure> {
     let members = Membership::from(&cluster.deployed_state()?);
     let responses = NodeManager::of(cluster)?.query_all();

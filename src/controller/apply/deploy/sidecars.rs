@@ -155,6 +155,8 @@ impl Deployer<'_> {
                     sidecar.execute(cluster, Some(keys), Task::Prepare { owner: owner.clone() })?;
                 sidecar.save(cluster, keys, |record| record.owner = owner)?;
                 let key = found.key.unwrap_or_default();
+                // If the inventory reduces (*narrows*) the sidecar's permissions, also sign a
+                // revocation of its earlier certificates, which allow more.
                 let mut all = self.facts.sidecars.iter().flatten();
                 if all.any(|one| one.is_narrowed && one.sidecar.name() == sidecar.name()) {
                     self.issuer.prepare_to_narrow(&sidecar.key_name())?;

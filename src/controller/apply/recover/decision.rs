@@ -219,6 +219,8 @@ fn list_removed(
 ) {
     let before = newest_logged(held).map(|newest| newest.removed().clone()).unwrap_or_default();
     if !before.is_empty() || stored.is_some_and(|stored| stored.version >= COORDINATION_VERSION) {
+        // Passing all nodes is correct, because `with_removed` ignores those that are still
+        // members.
         let removed = before.into_iter().chain(state.nodes.iter().map(|node| NodeId(node.id)));
         let recovery = &mut decision.recovery;
         recovery.configuration = recovery.configuration.clone().with_removed(removed);

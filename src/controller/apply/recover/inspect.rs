@@ -267,7 +267,8 @@ impl<'a> Recovery<'a> {
                 None => 0,
             };
             // Count a node that has lost its vote as *fenced* (barred from voting) only if the
-            // cluster has no working quorum.
+            // cluster has no working quorum. A node that is merely waiting to check its log with
+            // its peers, after a reboot or a copy of its files, does not count as fenced.
             let is_voteless = statuses().any(|status| status.voteless.contains(&node.name));
             let is_waiting = report.is_some_and(|report| report.vote_wait.is_some());
             let fenced = !serves && is_voteless && !is_waiting;

@@ -42,8 +42,8 @@ impl<'a> KeyManager<'a> {
         Ok(KeyManager { left_out, ..self })
     }
 
-    /// Opens the keys for signing certificates, and catches up with the hosts. Certificates have
-    /// validity dates, so this also checks for clock skew.
+    /// Opens the keys for signing certificates, and updates the keys directory if the hosts hold a
+    /// newer trust bundle. Certificates have validity dates, so this also checks for clock skew.
     pub fn issuer(&self) -> Result<(Issuer, HostsReport), Failure> {
         let mut issuer = self.open_issuer()?;
         let report = self.catch_up(&mut issuer)?;

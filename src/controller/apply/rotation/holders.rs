@@ -18,7 +18,8 @@ use std::time::SystemTime;
 pub struct Holders {
     /// People and applications with a certificate from this keys directory.
     certified: BTreeSet<String>,
-    /// Plain keys, and company CAs with the prefix `ca:`. They need only `known_hosts`.
+    /// The users who log in with an authorized key instead of a certificate, and the external CAs,
+    /// which are listed as `ca:NAME`. They need only `known_hosts`.
     uncertified: BTreeSet<String>,
     /// The sidecars that could not be updated.
     sidecars: BTreeSet<String>,
@@ -68,7 +69,8 @@ impl KeyManager<'_> {
         let mut certified: BTreeSet<String> =
             issued.into_iter().filter_map(|it| it.person).collect();
         certified.remove(OPERATOR);
-        // The delivery to the sidecars reports unreadable records.
+        // Ignore an error here. If the sidecars' records are unreadable, that is reported when
+        // credentials are delivered to the sidecars.
         for sidecar in Sidecar::all(self.cluster).unwrap_or_default() {
             certified.remove(&sidecar.key_name());
         }

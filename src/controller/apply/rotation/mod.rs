@@ -8,8 +8,9 @@
 //! * [`delivery`] sends credentials to all nodes, using `install` for each node.
 //! * `publish` writes the trust bundle (the signed list of trusted CAs and revocations) to the
 //!   replicated log.
-//! * `catch_up` brings the operator's copy of the keys directory up to date before a command signs
-//!   or delivers anything.
+//! * `catch_up` brings the local keys directory up to date before a command signs or delivers
+//!   anything. Each operator may have a separate copy of that directory, so the local copy can be
+//!   outdated.
 //! * `sidecars` renews the sidecars' credentials. `sidecar_discovery` first finds the sidecars that
 //!   another copy of the keys directory has installed.
 //! * `names` reads what the hosts know about a person's permissions and keys.

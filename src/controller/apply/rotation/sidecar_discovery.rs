@@ -1,5 +1,9 @@
-//! Finds sidecars that another copy of the keys directory has installed or certified, and records
-//! them in this copy, which can then renew them and include them in a rotation.
+//! Finds sidecars that the local keys directory does not know, so that renewals and rotations can
+//! include them.
+//!
+//! Each operator may have a separate copy of the keys directory. A sidecar that was installed or
+//! certified with another copy has no current certificate in this copy, and may have no *record*
+//! (the file that says where the sidecar is installed). This module saves both.
 
 use crate::facts::cluster::Cluster;
 use crate::facts::sidecar_files::{certificate_in, checksum, is_revoked};
@@ -18,7 +22,8 @@ pub(super) fn discover(cluster: &Cluster, issuer: &Issuer, left_out: &[String]) 
         let local = sidecar.certificate(keys).ok().flatten();
         sidecar.record.is_some() && local.is_some_and(|it| keys.is_trusted(CaRole::Operator, &it))
     };
-    // The caller reports unreadable records when it lists the installed sidecars.
+    // Ignore an error here. The caller reports unreadable records when it lists the installed
+    // sidecars.
     let mut unknown = Sidecar::all(cluster).unwrap_or_default();
     unknown.retain(|sidecar| {
         let is_in_inventory = sidecar.wanted.is_some();

@@ -203,7 +203,8 @@ pub(crate) fn stray(cluster: &Cluster, name: &str, address: Option<&str>) -> Opt
 
 /// Returns whether the node responds at `address` with a host certificate of this cluster.
 fn responds(cluster: &Cluster, name: &str, address: &str) -> bool {
-    // The inventory's hosts are not involved, so it does not matter which cluster they hold.
+    // Do not use `Cluster::node_client`, which fails if the inventory's hosts hold another cluster.
+    // This query goes to `address`, and does not involve those hosts.
     let client =
         cluster.existing_keys().and_then(|it| NodeClient::new(&it, &cluster.topology.cluster));
     let (Ok(client), Some(contact)) = (client, Contact::at(name, address)) else { return false };

@@ -7,7 +7,8 @@
 //! * the [record](super::host_records) of the node's last deployment;
 //! * the running node, which reports its data directory.
 //!
-//! The hosts are only asked to inspect files, which the agent of every release can do.
+//! These checks work whichever release a host runs. They only ask the agent (the controller's
+//! helper process on the host) to inspect files, which every release supports.
 
 use super::host_records::recorded_paths;
 use super::locate::{Owner, describe, owner};
@@ -156,7 +157,9 @@ pub(super) fn mismatch(
     }
 
     // Finally, ask the running node for its directory, because the record is missing or outdated if
-    // another copy of the keys directory deployed the node.
+    // the node was deployed by an operator with a separate copy of the keys directory. Skip this
+    // for a pod. Also skip it if the inventory's location has data, and no other process uses the
+    // node's listen addresses (`held`).
     if is_pod || (has_data(found) && found.held.is_empty()) {
         return None;
     }
@@ -195,7 +198,8 @@ fn compare(
             return Some(Mismatch::Unchecked { place: describe(other), why: error.reason });
         }
     };
-    // A former member may have had the same name. `owner` reads the settings as its last file.
+    // Compare the node ID too, because the files may belong to a former member that had the same
+    // name. The settings are the last of the files that `owner` reads.
     let settings = SettingsOwner::of(there.files.last().and_then(Option::as_deref));
     let runs = there.running.is_some();
     if settings.is_some_and(|it| it.id != node.id.0) || !(runs || has_data(&there)) {
@@ -209,7 +213,8 @@ fn compare(
     match (is_same_host, is_stopped_with_two_logs) {
         (true, true) => Some(Mismatch::TwoLogs { at, expected }),
         (true, false) => Some(Mismatch::Directory { at, expected, runs }),
-        // The two logins may lead to the same host, and so to the same log.
+        // Both locations have a log, but that proves no mismatch. The two logins may lead to the
+        // same host, and so to the same log.
         (false, true) => None,
         (false, false) => Some(Mismatch::Host { place: describe(other), runs }),
     }

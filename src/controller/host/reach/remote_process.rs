@@ -51,8 +51,8 @@ pub(crate) struct RemoteProcess {
 impl RemoteProcess {
     /// Runs a shell command on a host over SSH. The command must print something at once, which
     /// shows that the login has completed. Also returns the deadline for that output, which is
-    /// `limit` after the login started. Logins that may prompt first wait for their turn at the
-    /// terminal.
+    /// `limit` after the login started. A login that may prompt for a password or passphrase has to
+    /// wait until the terminal is free.
     pub(super) fn over_ssh(
         login: &Login,
         command: &str,
@@ -68,7 +68,8 @@ impl RemoteProcess {
             ssh.arg("-T").args(login.words_of_master()).arg(command);
             ssh
         };
-        // `BatchMode` forbids prompts, but the `ssh` for a jump host does not inherit that option.
+        // Only a login through a jump host may need the terminal. `BatchMode` forbids prompts, but
+        // the `ssh` for a jump host does not inherit that option.
         let started = match TerminalLogin::new().filter(|_| login.is_behind_another() == Ok(true)) {
             Some(terminal) => child::log_in_at_terminal(terminal, ssh, limit).transpose(),
             None => Some(child::spawn_piped(ssh()).map(|child| (child, Instant::now()))),

@@ -162,8 +162,10 @@ pub(super) fn stop_process(paths: &SidecarPaths) -> Result<(), HostError> {
     service::kill(paths.into())
 }
 
-/// Stops the sidecar, also across a reboot. Its clients may since have moved to etcd, and a sidecar
-/// that returned by itself would serve them outdated data.
+/// Stops the sidecar, and disables its systemd unit so that it stays stopped after a reboot.
+///
+/// This matters when the operator moves the data from this cluster to etcd. A sidecar that started
+/// again by itself would serve outdated data to the etcd clients on its host.
 pub(super) fn stop(paths: &SidecarPaths) -> Result<(), HostError> {
     let mut disabled = Ok(());
     if let Some((systemd, unit)) = under_systemd(paths.into())

@@ -16,7 +16,8 @@ use tokio::sync::mpsc::Sender;
 /// How often a log that is being followed is read.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How many lines each of those reads returns.
+/// How many lines are requested from the end of a followed log on each read. More are requested if
+/// the user asked for more.
 const WINDOW_LINES: usize = 1000;
 
 /// The log of one sidecar.
@@ -27,8 +28,9 @@ pub struct SidecarLog {
     host: Arc<dyn Host>,
 }
 
-/// Follows the logs in the background, and logs in to only a few hosts at a time. Nobody waits for
-/// the threads, because a host may block them when the user presses Ctrl-C.
+/// Follows the logs in the background, and logs in to only a few hosts at a time. The threads are
+/// never joined, so that Ctrl-C ends the command even while a thread is waiting for an unresponsive
+/// host.
 pub(super) fn follow_all(logs: Vec<SidecarLog>, lines: usize, queue: Sender<Shown>) {
     let start = move |log: &SidecarLog| {
         // The first read logs in to the host.

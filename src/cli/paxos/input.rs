@@ -85,7 +85,8 @@ fn read_chunks(adds_line_feed: bool) -> mpsc::Receiver<Bytes> {
                 }
             };
             if adds_line_feed {
-                // The first chunk determines how the line feed is encoded.
+                // The input may be UTF-16, in which a line feed takes two bytes. A byte-order mark
+                // in the first chunk reveals that.
                 ending.get_or_insert_with(|| line_feed(&chunk));
             }
             if chunks.blocking_send(chunk).is_err() {

@@ -215,6 +215,7 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
             // In `lock NAME grep -F x`, the flag belongs to the program.
             let is_program = |spec: &VerbSpec| {
                 let (operands_min, operands_max) = spec.operands;
+                // `elect` has only one required operand, but takes `NAME VALUE` before a program.
                 let verb_operands = if spec.name == "elect" { 2 } else { operands_min };
                 operands_max == usize::MAX && operands > verb_operands
             };

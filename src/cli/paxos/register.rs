@@ -114,6 +114,8 @@ async fn drain(
     signals: &mut Signals,
     first: (Signal, Sender),
 ) {
+    // Only the first attempt reports its failure to the user. If that attempt succeeds, the next
+    // call has nothing to remove and succeeds at once.
     let removal = async {
         withdraw(cluster, registrar).await;
         while registrar.withdraw(cluster).await.is_err() {

@@ -318,7 +318,8 @@ impl ClusterVerb {
 
     /// Returns whether private keys must be redacted from the command's output. Most commands print
     /// messages, which are redacted in case they quote a key by accident. Commands that print the
-    /// contents of files, such as `logs` and `ssh-config`, are exempt.
+    /// contents of files, such as `logs` and `ssh-config`, are exempt. So is `backup`, which can
+    /// write its file to standard output.
     pub(super) fn is_redacted(&self) -> bool {
         use ClusterVerb::{Audit, Exec, K8s, Keys, Logs, SshConfig};
         !matches!(self, Audit(_) | Exec { .. } | K8s(_) | Keys(_) | Logs { .. } | SshConfig { .. })

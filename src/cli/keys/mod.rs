@@ -50,8 +50,8 @@ pub(super) enum KeysVerb {
     },
     /// Issues a certificate to a person or an application
     ///
-    /// If the certificate lacks a permission of the name's last certificate, the command asks for
-    /// confirmation, and revokes the name's earlier certificates.
+    /// If the user loses a permission with the new certificate, the command asks for confirmation,
+    /// and revokes the user's earlier certificates.
     Issue(Issue),
     /// Lists issued certificates and revocations
     List {

@@ -160,7 +160,8 @@ impl NodeSpec {
     }
 
     /// Returns whether the node's log must survive a reboot. A node on this machine or at a
-    /// loopback address is exempt, because it serves for trials and tests.
+    /// loopback address is exempt, because it serves for trials and tests. So is a pod, whose
+    /// volume the manifests choose.
     pub(crate) fn needs_disk(&self) -> bool {
         let is_loopback = self.host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback());
         self.connection.login().is_some() && !is_loopback && self.host != "localhost"

@@ -15,7 +15,7 @@
 //! The server first sends a `Hello` frame, called the [`greeting`].
 //!
 //! The body of a request or a response is a version byte, a kind byte, and a MessagePack array of
-//! fields. Each `…Fields` struct below defines the array of one kind.
+//! fields. The `…Fields` structs below define these arrays.
 
 use super::client_request::{self, At, Attach, ClientRequest, Consistency, Detail, Response, Scan};
 use super::error::{Code, Failure};

@@ -2,9 +2,11 @@
 //!
 //! Such an acceptor *waits*: it neither promises nor votes, and does not confirm reads. It asks the
 //! other acceptors for their state, until every quorum that it may have been in contains a
-//! *witness*: a peer that has reported from an intact log. It then fetches the entries that the
-//! peers know to be chosen. It also logs their *open* votes (those for unchosen slots) and their
-//! highest promise as its own. Whatever a quorum promised or chose is then in its log again.
+//! *witness*: a peer that has reported from an intact log. It also stops asking once all other
+//! acceptors have responded, because nothing more can be found out. It then fetches the entries
+//! that the peers know to be chosen. It also logs their *open* votes (those for unchosen slots) and
+//! their highest promise as its own. With enough witnesses, whatever a quorum promised or chose is
+//! then in its log again.
 //!
 //! That does not cover a quorum that was still forming. A paused candidate may hold a promise that
 //! the acceptor has lost, and complete its quorum with a peer that has already reported. An

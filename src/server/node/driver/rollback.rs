@@ -25,7 +25,8 @@ use tokio::sync::watch;
 ///
 /// There are two such reasons: the log's files have been copied since the node last used them, or
 /// the host has booted, possibly from a restored disk snapshot. In both cases the acceptor *waits*:
-/// it does not vote until it has checked its log with the other acceptors.
+/// it does not vote until it has checked its log with the other acceptors. A wait after a boot also
+/// ends when its time limit runs out.
 #[derive(Default)]
 pub(super) struct Doubts {
     /// The doubts that must be recorded on disk.

@@ -190,7 +190,7 @@ impl NodeSnapshots {
         self.end_old_views(node);
         self.comparison.tick(log.durable_slot(), &self.own, &mut *self.disk, node, network);
         self.repair_log(log.damage(), node);
-        self.readers.serve(&mut *self.disk, now);
+        self.readers.serve(&mut *self.disk, now, node.client_work());
         self.disk.logged(node.applied.since_snapshot());
         // The disk is full, so truncate without waiting for the other stores' digests.
         if !log.has_space() {
@@ -300,7 +300,7 @@ impl NodeSnapshots {
                 let slot =
                     if slot.is_none() && is_withheld { self.held().confirmed() } else { slot };
                 self.readers.enqueue(PieceWanted { to: from, slot, offset }, takes_part);
-                self.readers.serve(&mut *self.disk, node.now());
+                self.readers.serve(&mut *self.disk, node.now(), node.client_work());
             }
             SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes } => {
                 if crc32c::crc32c(&bytes) != checksum {

@@ -33,7 +33,8 @@ use std::time::Duration;
 const CHUNKS_IN_FLIGHT: u64 = 4;
 
 /// A node that is missing log entries starts a download only after it has applied no slot for this
-/// long. In the meantime, it may find a peer whose log still has those entries.
+/// long. In the meantime, it may find a peer whose log still has those entries. A new node does not
+/// wait, because it would have to fetch the whole log, and has no store that a download could free.
 const START_DELAY: Duration = Duration::from_secs(1);
 
 /// The minimum time that a source may be silent before the download switches to another peer.
@@ -52,9 +53,9 @@ const TIMEOUT_FACTOR: u32 = 4;
 /// The number of chunks over which a peer's speed is measured.
 const CHUNKS_MEASURED: u64 = 16;
 
-/// A source counts as slow if it takes longer than this per chunk. At full speed, a chunk takes a
-/// tenth of this time. A slow source is replaced if another peer has not been tried yet, or was
-/// more than twice as fast.
+/// A source counts as slow if it takes longer than this per chunk. At the rate limit of a busy
+/// source, a chunk takes a tenth of this time. A slow source is replaced if another peer has not
+/// been tried yet, or was more than twice as fast.
 const SLOW_CHUNK: Duration = Duration::from_millis(300);
 
 /// The timeout for verifying and loading a complete snapshot. It is a hundred times the time needed
@@ -278,7 +279,8 @@ impl SnapshotTransfer {
         };
         let Some(incoming) = &mut self.current else {
             let is_stalled = now.saturating_sub(self.applied.1) >= START_DELAY;
-            if (is_stalled || self.rows.is_some()) && now >= self.not_before {
+            let is_new = applied == Slot(0);
+            if (is_stalled || is_new || self.rows.is_some()) && now >= self.not_before {
                 self.begin(hint, node, network);
             }
             return;

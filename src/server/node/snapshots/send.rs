@@ -1,8 +1,10 @@
 //! Serves snapshots to peers, in chunks.
 //!
-//! Sending is rate-limited, so that it does not delay this node's consensus traffic on the disk or
-//! the network. Requests are queued. Members without a Paxos role (proposer, acceptor or learner)
-//! are served last, because hundreds of them may need a snapshot after a membership change.
+//! Sending is rate-limited, so that it does not delay the clients' requests on the CPU, the disk or
+//! the network. The limit is higher while there are no such requests.
+//!
+//! Requests for chunks are queued. Members without a Paxos role (proposer, acceptor or learner) are
+//! served last, because hundreds of them may need a snapshot after a membership change.
 //!
 //! A peer that downloads a snapshot will also need the log entries after it. Log truncation uses
 //! [`Readers::oldest`] to keep those entries.
@@ -14,10 +16,13 @@ use paxos_ssh_core::paxos::depths::Depth;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-/// The limit on the total rate at which snapshots are sent to all peers. It is a quarter of the
-/// bandwidth of a gigabit link. At this rate, a store with a million small keys is sent in ten
-/// seconds.
-pub const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
+/// The limit on the total rate at which snapshots are sent to all peers while clients are active.
+/// It is a quarter of the bandwidth of a gigabit link. At this rate, a store with a million small
+/// keys is sent in ten seconds.
+const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
+
+/// How many times higher the limit is while clients are idle.
+const IDLE_SPEEDUP: u32 = 8;
 
 /// The approximate size of a chunk.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -25,8 +30,8 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const CHUNK_INTERVAL: Duration =
     Duration::from_nanos(CHUNK_BYTES * 1_000_000_000 / SNAPSHOT_BYTES_PER_SECOND);
 
-/// The capacity of each queue of chunk requests. Serving a full queue takes two seconds, and the
-/// capacity is enough for several peers. Further requests are dropped, and the peer then tries
+/// The capacity of each queue of chunk requests. Serving a full queue takes up to two seconds, and
+/// the capacity is enough for several peers. Further requests are dropped, and the peer then tries
 /// another node.
 const CHUNKS_WAITING_MAX: usize = 64;
 
@@ -43,6 +48,8 @@ pub(crate) struct Readers {
     clients_waiting: VecDeque<PieceWanted>,
     /// When the rate limit allows the next chunk to be read.
     next: Duration,
+    /// The node's count of work for clients when the last chunk was read.
+    client_work: u64,
     /// For each peer, the slot of the snapshot that it is downloading, and when the last chunk was
     /// sent.
     sent: BTreeMap<NodeId, (Slot, Duration)>,
@@ -61,8 +68,9 @@ impl Readers {
         self.waiting.pop_front().or_else(|| self.clients_waiting.pop_front())
     }
 
-    /// Starts as many chunk reads as the rate limit allows.
-    pub(crate) fn serve(&mut self, disk: &mut dyn Snapshots, now: Duration) {
+    /// Starts as many chunk reads as the rate limit allows. Clients count as active if the counter
+    /// `client_work` has changed since the previous chunk.
+    pub(crate) fn serve(&mut self, disk: &mut dyn Snapshots, now: Duration, client_work: u64) {
         // Keep `next` at most one tick in the past, so that an idle period does not allow a burst.
         // One tick of slack is needed to reach the full rate, because a chunk that becomes due
         // between two ticks is read late.
@@ -71,7 +79,9 @@ impl Readers {
             && let Some(wanted) = self.next_wanted()
         {
             disk.read_for_peer(wanted);
-            self.next += CHUNK_INTERVAL;
+            let is_idle = client_work == self.client_work;
+            self.next += if is_idle { CHUNK_INTERVAL / IDLE_SPEEDUP } else { CHUNK_INTERVAL };
+            self.client_work = client_work;
         }
     }
 
@@ -123,7 +133,8 @@ mod tests {
             for to in [NodeId(2), NodeId(3)] {
                 readers.enqueue(PieceWanted { to, slot: None, offset }, true);
             }
-            readers.serve(&mut disk, now);
+            // Clients are active in every tick.
+            readers.serve(&mut disk, now, offset + 1);
             now += TICK;
         }
         let sent = disk.0 * CHUNK_BYTES;

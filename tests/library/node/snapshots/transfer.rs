@@ -3,15 +3,15 @@
 //! The node downloads the snapshot in chunks (`Piece` messages) from one peer at a time, its
 //! source. The test plays the peers and the node's snapshot storage.
 
-use super::{ClusterLog, LEADER, ME, MINUTE, Node, PEER, SECOND};
+use super::{ClusterLog, LEADER, ME, MINUTE, Node, PEER, SECOND, start_node};
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_core::paxos::message::Statement;
 use paxos_ssh_server::disk::snapshots::{PieceWanted, SnapshotEvent, SnapshotPiece};
 use paxos_ssh_server::formats::peer::envelope::PeerMessage;
 use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
-use paxos_ssh_server::node::state::events::Event;
-use paxos_ssh_server::node::state::world::TICK;
+use paxos_ssh_server::node::state::events::{Event, Read};
+use paxos_ssh_server::node::state::world::{TICK, World};
 use std::time::Duration;
 
 /// Returns the chunks requested since the last call, as (peer, snapshot slot, offset). A slot of
@@ -34,14 +34,69 @@ fn receive_chunk(node: &mut Node, from: NodeId, slot: Slot, offset: u64, bytes: 
 }
 
 #[test]
+fn a_node_with_entries_looks_for_the_missing_ones_before_it_downloads_a_snapshot() {
+    let (mut node, _) = start_node();
+    node.advance(TICK);
+    node.fall_behind(Slot(100));
+    node.advance(TICK);
+    assert_eq!(take_requests(&mut node), [], "a peer may still have the entries");
+    node.advance(SECOND);
+    assert_eq!(take_requests(&mut node), [(LEADER, None, 0)]);
+}
+
+#[test]
+fn a_new_node_downloads_a_snapshot_at_once() {
+    let mut node = Node::start(ME);
+    node.advance(TICK);
+    node.fall_behind(Slot(100));
+    node.advance(TICK);
+    assert_eq!(take_requests(&mut node), [(LEADER, None, 0)]);
+}
+
+/// Returns how many chunks of 1 MiB a node reads in one second for a peer that always wants more.
+/// `clients` runs before each tick.
+fn chunks_per_second(clients: impl Fn(&mut Node, &mut ClusterLog)) -> usize {
+    let (mut node, mut cluster_log) = start_node();
+    node.advance(MINUTE);
+    let chunks_read = |node: &Node| node.storage.0.lock().unwrap().wanted.len();
+    let mut requested = 0;
+    for _ in 0..SECOND.as_millis() / TICK.as_millis() {
+        clients(&mut node, &mut cluster_log);
+        while requested < chunks_read(&node) + 4 {
+            let request = SnapshotMessage::Ask { slot: None, offset: requested as u64 };
+            node.handle(Event::SnapshotMessage(PEER, request));
+            requested += 1;
+        }
+        node.advance(TICK);
+    }
+    chunks_read(&node)
+}
+
+#[test]
+fn a_snapshot_is_sent_slowly_only_while_clients_write_or_read() {
+    let idle = chunks_per_second(|_, _| {});
+    assert!((240..=270).contains(&idle), "{idle} chunks without clients");
+
+    let with_writes = chunks_per_second(|node, cluster_log| {
+        cluster_log.append_puts(1);
+        node.catch_up(cluster_log);
+    });
+    assert!((30..=36).contains(&with_writes), "{with_writes} chunks beside writes");
+
+    let with_reads = chunks_per_second(|node, _| {
+        let deadline = node.clock.now() + MINUTE;
+        node.handle(Event::Read(Read { deadline, reply: Box::new(drop) }));
+    });
+    assert!((30..=36).contains(&with_reads), "{with_reads} chunks beside reads");
+}
+
+#[test]
 fn a_download_resumes_from_another_peer_at_the_same_offset() {
     const CHUNK: &[u8] = &[1; 10];
     let (mut node, slot) = (Node::start(ME), Slot(100));
     node.advance(TICK);
     node.fall_behind(slot);
     node.advance(TICK);
-    assert_eq!(take_requests(&mut node), [], "a peer may still have the entries");
-    node.advance(SECOND);
     assert_eq!(take_requests(&mut node), [(LEADER, None, 0)]);
     receive_chunk(&mut node, LEADER, slot, 0, CHUNK);
     let from_leader = |offset| (LEADER, Some(slot), offset);
@@ -115,7 +170,6 @@ fn a_download_restarts_if_its_source_is_silent_and_other_peers_have_only_newer_s
     node.advance(TICK);
     node.fall_behind(slot);
     node.advance(TICK);
-    node.advance(SECOND);
     receive_chunk(&mut node, LEADER, slot, 0, &[1; 10]);
     node.handle(Event::Snapshot(SnapshotEvent::Received { slot, next: 10 }));
     node.advance(3 * SECOND);

@@ -622,15 +622,15 @@ class FairSemaphore:
                 self._free.append(None)
 
 
-def wait_until_ready(stream: socket.socket, seconds: float, to_write: bool = False) -> None:
+def wait_until_ready(stream: socket.socket, seconds: float, to_write: bool = False) -> bool:
     if hasattr(select, "poll"):
         poll = select.poll()
         poll.register(stream, select.POLLOUT if to_write else select.POLLIN)
-        poll.poll(seconds * 1000)
-    else:
-        # eventlet removes `poll`. Unlike the system's `select`, eventlet's version supports file
-        # descriptors above 1023.
-        select.select([] if to_write else [stream], [stream] if to_write else [], [], seconds)
+        return bool(poll.poll(seconds * 1000))
+    # eventlet removes `poll`. Unlike the system's `select`, eventlet's version supports file
+    # descriptors above 1023.
+    readers, writers = ([], [stream]) if to_write else ([stream], [])
+    return any(select.select(readers, writers, [], seconds))
 
 
 def run_blocking(call: Coroutine[Any, Any, T]) -> T:

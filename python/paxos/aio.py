@@ -20,7 +20,7 @@ from ._lease import BaseLease, acquire_lock, close_client
 from ._register import BaseRegistration
 from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text
 from ._view import BaseView, Snapshot, ViewReader
-from ._waiting import Flag, T, Waiting, Wakeup
+from ._waiting import Flag, T, Waiting, Wakeup, wait_until_ready
 from ._watch import BaseWatch, EventCursor, LeaderCursor
 
 __all__ = ["Client", "Lease", "Opening", "Registration", "View", "Watch"]
@@ -86,6 +86,11 @@ class _LoopWaiting(Waiting):
         await asyncio.sleep(seconds)
 
     async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
+        # In a busy loop, the socket is often ready after the other tasks have run. Checking that is
+        # much cheaper than registering the socket with the loop.
+        await asyncio.sleep(0)
+        if wait_until_ready(stream, 0, to_write):
+            return
         loop, wakeup, descriptor = asyncio.get_running_loop(), _LoopWakeup(), stream.fileno()
         (loop.add_writer if to_write else loop.add_reader)(descriptor, wakeup.set_in_loop)
         try:

@@ -41,7 +41,7 @@ import types
 import weakref
 from typing import (Any, Awaitable, Callable, Coroutine, Dict, Generic, IO, ItemsView, Iterable,
                     Iterator, KeysView, List, Mapping, NamedTuple, Optional, Protocol, Sequence,
-                    TypeVar, Union, ValuesView, overload)
+                    TypeVar, Union, ValuesView, cast, overload)
 
 # ---- _errors.py ----
 # The client's exceptions, and the mapping from a node's error codes to them.
@@ -213,6 +213,12 @@ def local_error(action: str, cause: Exception) -> LocalError:
 Text = Union[str, bytes]
 Fields = Dict[str, Any]
 
+# How many lines are parsed at once. The objects of many more would not fit in the CPU's cache.
+PARSED_LINES_MAX = 256
+
+# The JSON fields of an entry whose key and value are text.
+TEXT_ENTRY = re.compile(rb'"key":"([^"]*)","value":"([^"]*)","revision":(\d+)')
+
 
 class HasLeaseId:
     """The base class of lease objects, which can be passed wherever a lease id is expected."""
@@ -313,10 +319,24 @@ def entry(item: Fields) -> Entry:
     return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
 
 
+def plain_entries(text: bytes, count: int) -> list[Entry] | None:
+    """Extracts the entries from `count` JSON items, in half the time that parsing them takes.
+
+    Returns None unless every item is an entry without escape sequences and without base64.
+    """
+    if b"\\" in text:
+        return None
+    found = TEXT_ENTRY.findall(text)
+    if len(found) != count:
+        return None
+    return [tuple.__new__(Entry, (key, value, int(revision))) for key, value, revision in found]
+
+
 def change(item: Fields) -> Change:
-    return Change(item["type"], field(item, "key") or b"", item["revision"], item["age_seconds"],
-                  item["user"], item.get("login"), field(item, "value"),
-                  field(item.get("previous", {}), "value"))
+    previous = field(item["previous"], "value") if "previous" in item else None
+    fields = (item["type"], field(item, "key") or b"", item["revision"], item["age_seconds"],
+              item["user"], item.get("login"), field(item, "value"), previous)
+    return tuple.__new__(Change, fields)  # This is faster than the constructor.
 
 
 def claim(item: Fields) -> Claim:
@@ -330,9 +350,11 @@ def parse_response(line: bytes) -> Fields:
     return check_response(json.loads(line.decode()))
 
 
-def parse_responses(lines: Iterable[bytes]) -> Iterator[Fields]:
+def parse_responses(lines: list[bytes]) -> Iterator[Fields]:
     """Like `parse_response` for each line, but faster. Raises when it reaches an error's line."""
-    return map(check_response, json.loads(f"[{b','.join(lines).decode()}]"))
+    for start in range(0, len(lines), PARSED_LINES_MAX):
+        text = b",".join(lines[start:start + PARSED_LINES_MAX]).decode()
+        yield from map(check_response, json.loads(f"[{text}]"))
 
 
 def check_response(response: Fields) -> Fields:
@@ -354,8 +376,15 @@ def with_base64(value: Any) -> Any:
         return [with_base64(one) for one in value]
     if not isinstance(value, dict):
         return lease_id(value)
-    return dict((f"{name}_base64", base64.b64encode(one).decode()) if isinstance(one, bytes)
-                else (name, with_base64(one)) for name, one in value.items())
+    prepared: Fields = {}
+    for name, one in value.items():
+        if isinstance(one, str):
+            prepared[name] = one
+        elif isinstance(one, bytes):
+            prepared[f"{name}_base64"] = binascii.b2a_base64(one, newline=False).decode()
+        else:
+            prepared[name] = with_base64(one)
+    return prepared
 
 
 def as_bytes(text: Text) -> bytes:
@@ -1154,9 +1183,14 @@ class Channel(ProcessBound):
             if self.ended or left <= 0:
                 return None
             left = deadline - time.monotonic()
-            await self._wait(waiting, min(max(left, 0), 3600))
-            self.receive()
+            await self.receive_within(waiting, left)
         return self.lines.popleft()
+
+    async def receive_within(self, waiting: Waiting, seconds: float) -> None:
+        """Waits for output for at most `seconds`, and reads once."""
+        if not self.ended:
+            await self._wait(waiting, min(max(seconds, 0), 3600))
+            self.receive()
 
     def received_lines(self) -> list[bytes]:
         """Takes all complete lines that have arrived, without waiting."""
@@ -1176,6 +1210,13 @@ class Channel(ProcessBound):
             self._take(data)
         else:
             self.ended = True
+
+    def has_output(self) -> bool:
+        """Returns whether there is output that has not been read yet."""
+        try:
+            return bool(self.stream.recv(1, socket.MSG_PEEK))
+        except OSError:
+            return False
 
     async def succeeded(self, waiting: Waiting) -> bool:
         """Returns whether the command exited with status 0. Call this after its output ends."""
@@ -1296,22 +1337,16 @@ class SshChannel(Channel):
 
     def stop(self) -> None:
         was_stopped, self._is_stopped = self._is_stopped, True
-        if self._is_logging_in and (was_stopped or not self.ended) and not self._has_output():
+        if self._is_logging_in and (was_stopped or not self.ended) and not self.has_output():
             super().stop()
             # The check after the login fails from now on, but it may just have passed.
-            if self._is_logging_in and not self._has_output():
+            if self._is_logging_in and not self.has_output():
                 if not was_stopped and not EXITING.is_set():
                     with contextlib.suppress(LocalError):
                         start_thread("login", self._finish_login)
                 return
         self._kill()
         super().stop()
-
-    def _has_output(self) -> bool:
-        try:
-            return bool(self.stream.recv(1, socket.MSG_PEEK))
-        except OSError:
-            return False
 
     def _take(self, data: bytes) -> None:
         if self._is_logging_in:
@@ -1487,6 +1522,48 @@ def connect_unix(stream: socket.socket, path: str) -> None:
         os.close(folder)
 
 
+# ---- _listing.py ----
+# Parses the response to a list, which is one long line, while the rest of it is still arriving.
+
+ITEMS_START = b'"items":['
+# The items start within this many bytes, after the fields "id", "ok" and "revision".
+HEAD_BYTES_MAX = 100
+# This cannot occur within a key or a value, because JSON escapes their quotes.
+ITEM_SEPARATOR = b'},{"key'
+
+
+class Listing:
+    """The entries of one response."""
+
+    def __init__(self) -> None:
+        self._entries: list[Entry] = []
+        # The time spent on parsing, during which the client did not wait for the node.
+        self.seconds = 0.0
+
+    def take(self, partial: bytearray) -> None:
+        """Converts the complete items in an incomplete line, and removes them from the line."""
+        head = partial.find(ITEMS_START, 0, HEAD_BYTES_MAX)
+        # Search only the latest bytes, so that a large value is not searched many times.
+        separator = partial.rfind(ITEM_SEPARATOR, -READ_BYTES)
+        if head < 0 or separator < 0:
+            return
+        started = time.monotonic()
+        first, comma = head + len(ITEMS_START), separator + 1
+        items = bytes(partial[first:comma])
+        entries = plain_entries(items, items.count(ITEM_SEPARATOR) + 1)
+        self._entries += entries or map(entry, json.loads(f"[{items.decode()}]"))
+        del partial[first:comma + 1]
+        self.seconds += time.monotonic() - started
+
+    def complete(self, line: bytes) -> Fields:
+        """Parses what `take` has left of a line. The items of the result are all the entries."""
+        rest = bytearray(line)
+        self.take(rest)
+        response = parse_response(bytes(rest))
+        self._entries += map(entry, response["items"])
+        return {**response, "items": self._entries}
+
+
 # ---- _attempt.py ----
 # One attempt of a request: a line on a shared connection, or a standalone command.
 
@@ -1497,8 +1574,9 @@ GRACE_SECONDS = 0.5
 class Attempt:
     """A request in flight. `lost` is the exception to raise if it gets no response."""
 
-    def __init__(self, node: str, timeout: float, lost: type[Error]) -> None:
+    def __init__(self, node: str, timeout: float, lost: type[Error], is_list: bool) -> None:
         self.node, self.lost = node, lost
+        self._listing = Listing() if is_list else None
         self.started = time.monotonic()
         self._deadline = self.started + timeout + GRACE_SECONDS
         # False as long as it is certain that the node has not received the request.
@@ -1507,6 +1585,8 @@ class Attempt:
     async def wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         """Returns the response, or None after at most `seconds`. Raises the attempt's error."""
         left = self._deadline - time.monotonic()
+        if self._listing:
+            left += self._listing.seconds
         response = await self._wait(waiting, max(min(seconds, left), 0))
         if response is None and left <= 0:
             raise self.abandon()
@@ -1528,6 +1608,9 @@ class Attempt:
     def close(self) -> None:
         raise NotImplementedError
 
+    def _parse(self, line: bytes) -> Fields:
+        return self._listing.complete(line) if self._listing else parse_response(line)
+
     async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         raise NotImplementedError
 
@@ -1535,9 +1618,9 @@ class Attempt:
 class CommandAttempt(Attempt):
     """A standalone command. It returns its permit, if it has one, when it is closed."""
 
-    def __init__(self, channel: Channel, timeout: float, lost: type[Error],
+    def __init__(self, channel: Channel, timeout: float, lost: type[Error], is_list: bool,
                  permits: FairSemaphore | None) -> None:
-        super().__init__(channel.node, timeout, lost)
+        super().__init__(channel.node, timeout, lost, is_list)
         self._channel, self._permits = channel, permits
 
     def is_delayed_by_link(self) -> bool:
@@ -1552,14 +1635,19 @@ class CommandAttempt(Attempt):
 
     async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         channel = self._channel
-        line = await channel.next_line(waiting, time.monotonic() + seconds)
-        if line is None and channel.ended:
-            await channel.succeeded(waiting)
-            raise channel.failure(self.lost)
+        await channel.receive_within(waiting, seconds)
         try:
-            return None if line is None else parse_response(line)
+            if channel.lines:
+                return self._parse(channel.lines.popleft())
+            # Reading comes first, because a sidecar fetches a page only after it has sent the last.
+            if self._listing and not channel.has_output():
+                self._listing.take(channel.partial)
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
+        if channel.ended:
+            await channel.succeeded(waiting)
+            raise channel.failure(self.lost)
+        return None
 
 
 # ---- _link.py ----
@@ -1589,6 +1677,7 @@ class Link:
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
         self._responses: dict[bytes, bytes] = {}
+        self._listings: dict[bytes, Listing] = {}
         self._unsent: collections.deque[bytes] = collections.deque()
         self._writing = threading.Lock()
         try:
@@ -1666,6 +1755,10 @@ class Link:
                     elif not self.is_open:
                         self.is_open = True
                         self._wake_all()
+                # Parsing a list here would delay the responses to other callers.
+                if channel.partial and len(self._callers) == 1:
+                    if listing := self._listings.get(self._arriving()):
+                        listing.take(channel.partial)
         finally:
             self.is_usable = False
             channel.stop()
@@ -1674,6 +1767,10 @@ class Link:
             channel.close()
             self._has_ended = True
             self._wake_all()
+
+    def _arriving(self) -> bytes:
+        """Returns the ID of the response that has partly arrived."""
+        return bytes(self.channel.partial[len(ID_PREFIX):ID_BYTES_MAX]).partition(b'"')[0]
 
     def _deliver(self, name: bytes, line: bytes) -> None:
         self._responses[name], self._responded = line, self.channel.heard
@@ -1691,10 +1788,13 @@ class Link:
 class LinkAttempt(Attempt):
     """A request on a link. It is sent as soon as the link is open."""
 
-    def __init__(self, link: Link, line: bytes, timeout: float, lost: type[Error]) -> None:
-        super().__init__(link.node, timeout, NoQuorum)
+    def __init__(self, link: Link, line: bytes, timeout: float, lost: type[Error],
+                 is_list: bool) -> None:
+        super().__init__(link.node, timeout, NoQuorum, is_list)
         self._link, self._line, self._lost_if_sent = link, line, lost
         self._name, self.is_sent = b"%d" % next(link._ids), False
+        if self._listing:
+            link._listings[self._name] = self._listing
 
     def abandon(self) -> Error:
         self._link.is_usable = False
@@ -1702,7 +1802,7 @@ class LinkAttempt(Attempt):
 
     def is_delayed_by_link(self) -> bool:
         link, recent = self._link, time.monotonic() - GRACE_SECONDS
-        arriving = bytes(link.channel.partial[len(ID_PREFIX):ID_BYTES_MAX]).partition(b'"')[0]
+        arriving = link._arriving()
         is_ahead = arriving.isdigit() and int(arriving) <= int(self._name)
         return link._uploaded > recent or (is_ahead and link.channel.heard > recent)
 
@@ -1713,6 +1813,7 @@ class LinkAttempt(Attempt):
         link = self._link
         link._callers.pop(self._name, None)
         link._responses.pop(self._name, None)
+        link._listings.pop(self._name, None)
         if not link.is_usable:
             link.retire()
 
@@ -1729,7 +1830,7 @@ class LinkAttempt(Attempt):
             if seconds > 0:
                 await wakeup.wait(seconds)
         line = link._responses.get(name)
-        return None if line is None else parse_response(line)
+        return None if line is None else self._parse(line)
 
 
 # ---- _master.py ----
@@ -2358,11 +2459,14 @@ STABLE_SECONDS = 10
 
 
 class Request:
-    """A command and its arguments. `data` is a final operand that may be sent on stdin instead."""
+    """A command and its arguments. `data` is a final operand that may be sent on stdin instead.
+
+    With `is_list`, the items of the response are converted to entries as they arrive.
+    """
 
     def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
-                 data: bytes | None = None) -> None:
-        self.verb = verb.encode()
+                 data: bytes | None = None, is_list: bool = False) -> None:
+        self.verb, self.is_list = verb.encode(), is_list
         # Put the operands last. A line that is truncated between two arguments then lacks an
         # operand, so the node rejects it.
         self.words = b" ".join([*map(enclosed, flags), b"--", *map(enclosed, operands)])
@@ -2533,12 +2637,13 @@ class Requests:
                 limit = left() if lane == RENEWALS else min(left(), client._seconds_per_node())
                 link = await self._connected(lane, link, limit)
                 line = request.line(left()) or line
-            return LinkAttempt(link, line, left(), lost)
+            return LinkAttempt(link, line, left(), lost, request.is_list)
         permits = None if lane == RENEWALS else client._permits
         if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            return CommandAttempt(request.open(client, node, left()), left(), lost, permits)
+            channel = request.open(client, node, left())
+            return CommandAttempt(channel, left(), lost, request.is_list, permits)
         except BaseException:
             if permits:
                 permits.release()
@@ -2745,18 +2850,14 @@ class Calls(Requests):
         return entry(await self.call(Request("get", [key], flags)))
 
     async def list(self, prefix: Text) -> List[Entry]:
-        request = Request("list", [prefix])
+        request = Request("list", [prefix], is_list=True)
         response = await self.call(request)
         # A long list on the batch connection stops early if its revision is compacted. A standalone
         # command does not depend on the history.
         if response["more"]:
             response = await self.call(request, lane=None)
-        # Each entry replaces its item, and reuses the memory. The number of objects then does not
-        # grow, so the garbage collector does not run.
-        items: List[Any] = response["items"]
-        for index, item in enumerate(items):
-            items[index] = entry(item)
-        return items
+        entries: List[Entry] = response["items"]
+        return entries
 
     async def count(self, prefix: Text) -> int:
         return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
@@ -2766,8 +2867,7 @@ class Calls(Requests):
                   ttl: float | None = None) -> int:
         """Writes a key. `revision`, `lease` and `ttl` must match the options in `flags`."""
         key, value = as_bytes(key), as_bytes(value)
-        fits_line = not (b"\n" in value or b"\n" in key or value == b"-"
-                         or len(value) > BATCH_LINE_MAX // 4)
+        fits_line = not (b"\n" in value or b"\n" in key or value == b"-")
         if not fits_line and not self.client._is_local and not isinstance(ttl, str):
             try:
                 put = Op.put(key, value, lease=lease, ttl=ttl)
@@ -2838,8 +2938,10 @@ class Calls(Requests):
         options = {"since": since, "from-revision": from_revision, "user": user, "limit": limit}
         flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
         flags += [*["--prefix"] * prefix, *["--values"] * values]
-        *lines, end = parse_responses(await self.at_any_node(Request("history", [key], flags)))
-        return History([*map(change, lines)], end["first_revision"], end["revision"], end["more"])
+        lines = await self.at_any_node(Request("history", [key], flags))
+        end = parse_response(lines.pop())
+        changes = [*map(change, parse_responses(lines))]
+        return History(changes, end["first_revision"], end["revision"], end["more"])
 
     async def import_lines(self, lines: bytes) -> int:
         output = await self.at_any_node(Request("import", []), lines)
@@ -2863,8 +2965,6 @@ class Cursor(Generic[T]):
 
     gives_none = False
     has_progress = True
-    # Whether `advance` returns items. If not, all lines that have arrived are processed at once.
-    gives_items = True
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
@@ -2880,6 +2980,10 @@ class Cursor(Generic[T]):
 
     def disconnected(self) -> None:
         """Called after the connection has failed, before reconnecting."""
+
+    def advance_at_once(self, lines: list[bytes]) -> bool:
+        """Processes unparsed lines, if there is a faster way than `advance`. Returns True if so."""
+        return False
 
     def advance(self, line: Fields) -> tuple[T] | None:
         """Processes a response line. Returns its item in a 1-tuple, or None if nothing is new."""
@@ -2910,8 +3014,9 @@ class EventCursor(Cursor[Event]):
         if key in self._given:
             return None
         self._given.add(key)
-        before = field(line.get("previous", {}), "value")
-        return (Event(line["type"], key, field(line, "value"), revision, before),)
+        before = field(line["previous"], "value") if "previous" in line else None
+        fields = line["type"], key, field(line, "value"), revision, before
+        return (tuple.__new__(Event, fields),)  # This is faster than the constructor.
 
 
 class LeaderCursor(Cursor[Optional[Entry]]):
@@ -2941,6 +3046,8 @@ class BaseWatch(ProcessBound, Generic[T]):
         self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
+        # The lines from the channel that have been parsed, but that the cursor has not seen yet.
+        self._parsed: Iterator[Fields] = iter(())
         self._reading = threading.Lock()
         self._cancelled = False
         self._silence_max = math.inf
@@ -2973,8 +3080,10 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def _after_fork(self) -> None:
         self._channel, self._reading = None, threading.Lock()
+        self._parsed = iter(())
 
     def _hang_up(self) -> None:
+        self._parsed = iter(())
         channel, self._channel = self._channel, None
         if channel:
             channel.close()
@@ -3032,6 +3141,11 @@ class BaseWatch(ProcessBound, Generic[T]):
             if not channel:
                 self._connect(node)
                 return None
+            for fields in self._parsed:
+                if "cluster_id" in fields:
+                    self._cursor.check_cluster(fields)
+                if found := self._cursor.advance(fields):
+                    return found
             until = min(deadline, channel.heard + self._silence_max)
             line = await channel.next_line(waiting, until)
             if line is not None:
@@ -3043,10 +3157,9 @@ class BaseWatch(ProcessBound, Generic[T]):
                 if self._cursor.has_progress:
                     self._silence_max = SILENCE_SECONDS_MAX
                 found = self._cursor.advance(fields)
-                if not self._cursor.gives_items:
-                    for fields in parse_responses(channel.received_lines()):
-                        self._cursor.check_cluster(fields)
-                        self._cursor.advance(fields)
+                lines = channel.received_lines()
+                if lines and not self._cursor.advance_at_once(lines):
+                    self._parsed = parse_responses(lines)
                 return found
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)
@@ -3105,7 +3218,10 @@ class SortedEntries(Mapping[bytes, Entry]):
     def of(entries: Mapping[bytes, Entry | None]) -> SortedEntries:
         """Returns a mapping of these entries. It omits the keys that have None."""
         new = SortedEntries()
-        new._replace(0, {key: item for key in sorted(entries) if (item := entries[key])})
+        if not all(entries.values()) or list(entries) != sorted(entries):
+            return new.changed(entries)
+        # A listing is already in key order, so it needs no sorted copy.
+        new._replace(0, cast(Mapping[bytes, Entry], entries))
         return new
 
     def changed(self, changes: Mapping[bytes, Entry | None]) -> SortedEntries:
@@ -3118,7 +3234,7 @@ class SortedEntries(Mapping[bytes, Entry]):
             copy._replace(index, {key: item for key in sorted(merged) if (item := merged[key])})
         return copy
 
-    def _replace(self, index: int, items: dict[bytes, Entry]) -> None:
+    def _replace(self, index: int, items: Mapping[bytes, Entry]) -> None:
         """Replaces a chunk with as many chunks as `items` needs. `items` must be in key order."""
         self._size += len(items) - len(self._chunks[index])
         step = CHUNK_KEYS_MAX if len(items) <= CHUNK_KEYS_MAX else CHUNK_KEYS_MAX // 2
@@ -3234,8 +3350,6 @@ class ViewState:
 class ViewCursor(Cursor[None]):
     """Buffers watch events until their revision is complete, and then applies them to the view."""
 
-    gives_items = False
-
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
         self.reached = state.revision  # None while a full load is in progress.
@@ -3251,7 +3365,16 @@ class ViewCursor(Cursor[None]):
         self._held = {}
         self._state.cut_off()
 
-    def advance(self, line: Fields) -> tuple[None]:
+    def advance_at_once(self, lines: list[bytes]) -> bool:
+        if self.reached is not None:
+            return False
+        entries = plain_entries(b"".join(lines), len(lines))
+        if not entries:
+            return False
+        self._held.update({item.key: item for item in entries})
+        return True
+
+    def advance(self, line: Fields) -> None:
         revision = line["revision"]
         if line["type"] == "progress":
             if self.reached is None or revision >= (self._held_revision if self._held
@@ -3262,9 +3385,8 @@ class ViewCursor(Cursor[None]):
                 self._complete(self._held_revision)
             item, self._held_revision = entry(line), revision
             self._held[item.key] = item if line["type"] == "put" else None
-            if line.get("whole") and self.reached is not None:
+            if self.reached is not None and line.get("whole"):
                 self._complete(revision)
-        return (None,)
 
     def _complete(self, revision: int) -> None:
         self._state.apply(self._held, revision, is_all=self.reached is None)

@@ -17,9 +17,9 @@ TARGET = PACKAGE.parent.parent / "examples" / "paxos.py"
 
 # In dependency order: each module comes after the modules that it imports.
 MODULES = ["_errors", "_values", "_txn", "_waiting", "_session", "_process", "_config", "_target",
-           "_dials", "_certificate", "_channel", "_attempt", "_link", "_master", "_probe",
-           "_cluster", "_requests", "_calls", "_watch", "_sorted", "_view", "_lease", "_register",
-           "_client", "__init__"]
+           "_dials", "_certificate", "_channel", "_listing", "_attempt", "_link", "_master",
+           "_probe", "_cluster", "_requests", "_calls", "_watch", "_sorted", "_view", "_lease",
+           "_register", "_client", "__init__"]
 
 HEADER = '''\
 """A Python client that needs only the standard library and OpenSSH's ssh.

@@ -6,6 +6,7 @@ import time
 
 from ._channel import Channel
 from ._errors import Error
+from ._listing import Listing
 from ._values import Fields, parse_response
 from ._waiting import FairSemaphore, Waiting
 
@@ -16,8 +17,9 @@ GRACE_SECONDS = 0.5
 class Attempt:
     """A request in flight. `lost` is the exception to raise if it gets no response."""
 
-    def __init__(self, node: str, timeout: float, lost: type[Error]) -> None:
+    def __init__(self, node: str, timeout: float, lost: type[Error], is_list: bool) -> None:
         self.node, self.lost = node, lost
+        self._listing = Listing() if is_list else None
         self.started = time.monotonic()
         self._deadline = self.started + timeout + GRACE_SECONDS
         # False as long as it is certain that the node has not received the request.
@@ -26,6 +28,8 @@ class Attempt:
     async def wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         """Returns the response, or None after at most `seconds`. Raises the attempt's error."""
         left = self._deadline - time.monotonic()
+        if self._listing:
+            left += self._listing.seconds
         response = await self._wait(waiting, max(min(seconds, left), 0))
         if response is None and left <= 0:
             raise self.abandon()
@@ -47,6 +51,9 @@ class Attempt:
     def close(self) -> None:
         raise NotImplementedError
 
+    def _parse(self, line: bytes) -> Fields:
+        return self._listing.complete(line) if self._listing else parse_response(line)
+
     async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         raise NotImplementedError
 
@@ -54,9 +61,9 @@ class Attempt:
 class CommandAttempt(Attempt):
     """A standalone command. It returns its permit, if it has one, when it is closed."""
 
-    def __init__(self, channel: Channel, timeout: float, lost: type[Error],
+    def __init__(self, channel: Channel, timeout: float, lost: type[Error], is_list: bool,
                  permits: FairSemaphore | None) -> None:
-        super().__init__(channel.node, timeout, lost)
+        super().__init__(channel.node, timeout, lost, is_list)
         self._channel, self._permits = channel, permits
 
     def is_delayed_by_link(self) -> bool:
@@ -71,11 +78,16 @@ class CommandAttempt(Attempt):
 
     async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         channel = self._channel
-        line = await channel.next_line(waiting, time.monotonic() + seconds)
-        if line is None and channel.ended:
-            await channel.succeeded(waiting)
-            raise channel.failure(self.lost)
+        await channel.receive_within(waiting, seconds)
         try:
-            return None if line is None else parse_response(line)
+            if channel.lines:
+                return self._parse(channel.lines.popleft())
+            # Reading comes first, because a sidecar fetches a page only after it has sent the last.
+            if self._listing and not channel.has_output():
+                self._listing.take(channel.partial)
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
+        if channel.ended:
+            await channel.succeeded(waiting)
+            raise channel.failure(self.lost)
+        return None

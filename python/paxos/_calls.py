@@ -6,10 +6,9 @@ Requests normally travel as single lines over a shared `paxos batch` connection.
 from __future__ import annotations
 
 import json
-from typing import Any, List, Sequence
+from typing import List, Sequence
 
 from ._errors import ConditionFailed, Deploying, Error
-from ._link import BATCH_LINE_MAX
 from ._requests import Request, Requests
 from ._session import random_id
 from ._txn import Compare, Op, only_reads
@@ -23,18 +22,14 @@ class Calls(Requests):
         return entry(await self.call(Request("get", [key], flags)))
 
     async def list(self, prefix: Text) -> List[Entry]:
-        request = Request("list", [prefix])
+        request = Request("list", [prefix], is_list=True)
         response = await self.call(request)
         # A long list on the batch connection stops early if its revision is compacted. A standalone
         # command does not depend on the history.
         if response["more"]:
             response = await self.call(request, lane=None)
-        # Each entry replaces its item, and reuses the memory. The number of objects then does not
-        # grow, so the garbage collector does not run.
-        items: List[Any] = response["items"]
-        for index, item in enumerate(items):
-            items[index] = entry(item)
-        return items
+        entries: List[Entry] = response["items"]
+        return entries
 
     async def count(self, prefix: Text) -> int:
         return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
@@ -44,8 +39,7 @@ class Calls(Requests):
                   ttl: float | None = None) -> int:
         """Writes a key. `revision`, `lease` and `ttl` must match the options in `flags`."""
         key, value = as_bytes(key), as_bytes(value)
-        fits_line = not (b"\n" in value or b"\n" in key or value == b"-"
-                         or len(value) > BATCH_LINE_MAX // 4)
+        fits_line = not (b"\n" in value or b"\n" in key or value == b"-")
         if not fits_line and not self.client._is_local and not isinstance(ttl, str):
             try:
                 put = Op.put(key, value, lease=lease, ttl=ttl)
@@ -116,8 +110,10 @@ class Calls(Requests):
         options = {"since": since, "from-revision": from_revision, "user": user, "limit": limit}
         flags = [f"--{name}={value}" for name, value in options.items() if value is not None]
         flags += [*["--prefix"] * prefix, *["--values"] * values]
-        *lines, end = parse_responses(await self.at_any_node(Request("history", [key], flags)))
-        return History([*map(change, lines)], end["first_revision"], end["revision"], end["more"])
+        lines = await self.at_any_node(Request("history", [key], flags))
+        end = parse_response(lines.pop())
+        changes = [*map(change, parse_responses(lines))]
+        return History(changes, end["first_revision"], end["revision"], end["more"])
 
     async def import_lines(self, lines: bytes) -> int:
         output = await self.at_any_node(Request("import", []), lines)

@@ -83,9 +83,14 @@ class Channel(ProcessBound):
             if self.ended or left <= 0:
                 return None
             left = deadline - time.monotonic()
-            await self._wait(waiting, min(max(left, 0), 3600))
-            self.receive()
+            await self.receive_within(waiting, left)
         return self.lines.popleft()
+
+    async def receive_within(self, waiting: Waiting, seconds: float) -> None:
+        """Waits for output for at most `seconds`, and reads once."""
+        if not self.ended:
+            await self._wait(waiting, min(max(seconds, 0), 3600))
+            self.receive()
 
     def received_lines(self) -> list[bytes]:
         """Takes all complete lines that have arrived, without waiting."""
@@ -105,6 +110,13 @@ class Channel(ProcessBound):
             self._take(data)
         else:
             self.ended = True
+
+    def has_output(self) -> bool:
+        """Returns whether there is output that has not been read yet."""
+        try:
+            return bool(self.stream.recv(1, socket.MSG_PEEK))
+        except OSError:
+            return False
 
     async def succeeded(self, waiting: Waiting) -> bool:
         """Returns whether the command exited with status 0. Call this after its output ends."""
@@ -225,22 +237,16 @@ class SshChannel(Channel):
 
     def stop(self) -> None:
         was_stopped, self._is_stopped = self._is_stopped, True
-        if self._is_logging_in and (was_stopped or not self.ended) and not self._has_output():
+        if self._is_logging_in and (was_stopped or not self.ended) and not self.has_output():
             super().stop()
             # The check after the login fails from now on, but it may just have passed.
-            if self._is_logging_in and not self._has_output():
+            if self._is_logging_in and not self.has_output():
                 if not was_stopped and not EXITING.is_set():
                     with contextlib.suppress(LocalError):
                         start_thread("login", self._finish_login)
                 return
         self._kill()
         super().stop()
-
-    def _has_output(self) -> bool:
-        try:
-            return bool(self.stream.recv(1, socket.MSG_PEEK))
-        except OSError:
-            return False
 
     def _take(self, data: bytes) -> None:
         if self._is_logging_in:

@@ -12,7 +12,8 @@ import time
 from ._attempt import GRACE_SECONDS, Attempt
 from ._channel import SEND_FLAGS, Channel
 from ._errors import Error, NoQuorum
-from ._values import Fields, parse_response
+from ._listing import Listing
+from ._values import Fields
 from ._waiting import Waiting, Wakeup, start_thread, wait_until_ready
 
 BATCH_COMMAND = b"paxos batch --raw --window=1024"
@@ -39,6 +40,7 @@ class Link:
         self._ids = itertools.count(1)
         self._callers: dict[bytes, Wakeup] = {}
         self._responses: dict[bytes, bytes] = {}
+        self._listings: dict[bytes, Listing] = {}
         self._unsent: collections.deque[bytes] = collections.deque()
         self._writing = threading.Lock()
         try:
@@ -116,6 +118,10 @@ class Link:
                     elif not self.is_open:
                         self.is_open = True
                         self._wake_all()
+                # Parsing a list here would delay the responses to other callers.
+                if channel.partial and len(self._callers) == 1:
+                    if listing := self._listings.get(self._arriving()):
+                        listing.take(channel.partial)
         finally:
             self.is_usable = False
             channel.stop()
@@ -124,6 +130,10 @@ class Link:
             channel.close()
             self._has_ended = True
             self._wake_all()
+
+    def _arriving(self) -> bytes:
+        """Returns the ID of the response that has partly arrived."""
+        return bytes(self.channel.partial[len(ID_PREFIX):ID_BYTES_MAX]).partition(b'"')[0]
 
     def _deliver(self, name: bytes, line: bytes) -> None:
         self._responses[name], self._responded = line, self.channel.heard
@@ -141,10 +151,13 @@ class Link:
 class LinkAttempt(Attempt):
     """A request on a link. It is sent as soon as the link is open."""
 
-    def __init__(self, link: Link, line: bytes, timeout: float, lost: type[Error]) -> None:
-        super().__init__(link.node, timeout, NoQuorum)
+    def __init__(self, link: Link, line: bytes, timeout: float, lost: type[Error],
+                 is_list: bool) -> None:
+        super().__init__(link.node, timeout, NoQuorum, is_list)
         self._link, self._line, self._lost_if_sent = link, line, lost
         self._name, self.is_sent = b"%d" % next(link._ids), False
+        if self._listing:
+            link._listings[self._name] = self._listing
 
     def abandon(self) -> Error:
         self._link.is_usable = False
@@ -152,7 +165,7 @@ class LinkAttempt(Attempt):
 
     def is_delayed_by_link(self) -> bool:
         link, recent = self._link, time.monotonic() - GRACE_SECONDS
-        arriving = bytes(link.channel.partial[len(ID_PREFIX):ID_BYTES_MAX]).partition(b'"')[0]
+        arriving = link._arriving()
         is_ahead = arriving.isdigit() and int(arriving) <= int(self._name)
         return link._uploaded > recent or (is_ahead and link.channel.heard > recent)
 
@@ -163,6 +176,7 @@ class LinkAttempt(Attempt):
         link = self._link
         link._callers.pop(self._name, None)
         link._responses.pop(self._name, None)
+        link._listings.pop(self._name, None)
         if not link.is_usable:
             link.retire()
 
@@ -179,4 +193,4 @@ class LinkAttempt(Attempt):
             if seconds > 0:
                 await wakeup.wait(seconds)
         line = link._responses.get(name)
-        return None if line is None else parse_response(line)
+        return None if line is None else self._parse(line)

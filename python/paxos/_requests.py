@@ -52,11 +52,14 @@ STABLE_SECONDS = 10
 
 
 class Request:
-    """A command and its arguments. `data` is a final operand that may be sent on stdin instead."""
+    """A command and its arguments. `data` is a final operand that may be sent on stdin instead.
+
+    With `is_list`, the items of the response are converted to entries as they arrive.
+    """
 
     def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
-                 data: bytes | None = None) -> None:
-        self.verb = verb.encode()
+                 data: bytes | None = None, is_list: bool = False) -> None:
+        self.verb, self.is_list = verb.encode(), is_list
         # Put the operands last. A line that is truncated between two arguments then lacks an
         # operand, so the node rejects it.
         self.words = b" ".join([*map(enclosed, flags), b"--", *map(enclosed, operands)])
@@ -227,12 +230,13 @@ class Requests:
                 limit = left() if lane == RENEWALS else min(left(), client._seconds_per_node())
                 link = await self._connected(lane, link, limit)
                 line = request.line(left()) or line
-            return LinkAttempt(link, line, left(), lost)
+            return LinkAttempt(link, line, left(), lost, request.is_list)
         permits = None if lane == RENEWALS else client._permits
         if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            return CommandAttempt(request.open(client, node, left()), left(), lost, permits)
+            channel = request.open(client, node, left())
+            return CommandAttempt(channel, left(), lost, request.is_list, permits)
         except BaseException:
             if permits:
                 permits.release()

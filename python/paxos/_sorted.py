@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import bisect
 import itertools
-from typing import ItemsView, Iterator, KeysView, Mapping, ValuesView
+from typing import ItemsView, Iterator, KeysView, Mapping, ValuesView, cast
 
 from ._values import Entry
 
@@ -27,7 +27,10 @@ class SortedEntries(Mapping[bytes, Entry]):
     def of(entries: Mapping[bytes, Entry | None]) -> SortedEntries:
         """Returns a mapping of these entries. It omits the keys that have None."""
         new = SortedEntries()
-        new._replace(0, {key: item for key in sorted(entries) if (item := entries[key])})
+        if not all(entries.values()) or list(entries) != sorted(entries):
+            return new.changed(entries)
+        # A listing is already in key order, so it needs no sorted copy.
+        new._replace(0, cast(Mapping[bytes, Entry], entries))
         return new
 
     def changed(self, changes: Mapping[bytes, Entry | None]) -> SortedEntries:
@@ -40,7 +43,7 @@ class SortedEntries(Mapping[bytes, Entry]):
             copy._replace(index, {key: item for key in sorted(merged) if (item := merged[key])})
         return copy
 
-    def _replace(self, index: int, items: dict[bytes, Entry]) -> None:
+    def _replace(self, index: int, items: Mapping[bytes, Entry]) -> None:
         """Replaces a chunk with as many chunks as `items` needs. `items` must be in key order."""
         self._size += len(items) - len(self._chunks[index])
         step = CHUNK_KEYS_MAX if len(items) <= CHUNK_KEYS_MAX else CHUNK_KEYS_MAX // 2

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-import base64
 import binascii
 import json
+import re
 import shlex
-from typing import Any, Dict, Iterable, Iterator, List, NamedTuple, Optional, Union
+from typing import Any, Dict, Iterator, List, NamedTuple, Optional, Union
 
 from ._errors import failure, python_hint
 
 Text = Union[str, bytes]
 Fields = Dict[str, Any]
+
+# How many lines are parsed at once. The objects of many more would not fit in the CPU's cache.
+PARSED_LINES_MAX = 256
+
+# The JSON fields of an entry whose key and value are text.
+TEXT_ENTRY = re.compile(rb'"key":"([^"]*)","value":"([^"]*)","revision":(\d+)')
 
 
 class HasLeaseId:
@@ -113,10 +119,24 @@ def entry(item: Fields) -> Entry:
     return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
 
 
+def plain_entries(text: bytes, count: int) -> list[Entry] | None:
+    """Extracts the entries from `count` JSON items, in half the time that parsing them takes.
+
+    Returns None unless every item is an entry without escape sequences and without base64.
+    """
+    if b"\\" in text:
+        return None
+    found = TEXT_ENTRY.findall(text)
+    if len(found) != count:
+        return None
+    return [tuple.__new__(Entry, (key, value, int(revision))) for key, value, revision in found]
+
+
 def change(item: Fields) -> Change:
-    return Change(item["type"], field(item, "key") or b"", item["revision"], item["age_seconds"],
-                  item["user"], item.get("login"), field(item, "value"),
-                  field(item.get("previous", {}), "value"))
+    previous = field(item["previous"], "value") if "previous" in item else None
+    fields = (item["type"], field(item, "key") or b"", item["revision"], item["age_seconds"],
+              item["user"], item.get("login"), field(item, "value"), previous)
+    return tuple.__new__(Change, fields)  # This is faster than the constructor.
 
 
 def claim(item: Fields) -> Claim:
@@ -130,9 +150,11 @@ def parse_response(line: bytes) -> Fields:
     return check_response(json.loads(line.decode()))
 
 
-def parse_responses(lines: Iterable[bytes]) -> Iterator[Fields]:
+def parse_responses(lines: list[bytes]) -> Iterator[Fields]:
     """Like `parse_response` for each line, but faster. Raises when it reaches an error's line."""
-    return map(check_response, json.loads(f"[{b','.join(lines).decode()}]"))
+    for start in range(0, len(lines), PARSED_LINES_MAX):
+        text = b",".join(lines[start:start + PARSED_LINES_MAX]).decode()
+        yield from map(check_response, json.loads(f"[{text}]"))
 
 
 def check_response(response: Fields) -> Fields:
@@ -154,8 +176,15 @@ def with_base64(value: Any) -> Any:
         return [with_base64(one) for one in value]
     if not isinstance(value, dict):
         return lease_id(value)
-    return dict((f"{name}_base64", base64.b64encode(one).decode()) if isinstance(one, bytes)
-                else (name, with_base64(one)) for name, one in value.items())
+    prepared: Fields = {}
+    for name, one in value.items():
+        if isinstance(one, str):
+            prepared[name] = one
+        elif isinstance(one, bytes):
+            prepared[f"{name}_base64"] = binascii.b2a_base64(one, newline=False).decode()
+        else:
+            prepared[name] = with_base64(one)
+    return prepared
 
 
 def as_bytes(text: Text) -> bytes:

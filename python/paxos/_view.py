@@ -16,7 +16,7 @@ from ._errors import Error, LocalError
 from ._process import FORK_LOCK, ProcessBound
 from ._requests import RECONNECT_SECONDS, Request, StreamFailover
 from ._sorted import SortedEntries
-from ._values import Entry, Fields, Text, as_bytes, entry
+from ._values import Entry, Fields, Text, as_bytes, entry, plain_entries
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
 from ._watch import BaseWatch, Cursor
 
@@ -72,8 +72,6 @@ class ViewState:
 class ViewCursor(Cursor[None]):
     """Buffers watch events until their revision is complete, and then applies them to the view."""
 
-    gives_items = False
-
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
         self.reached = state.revision  # None while a full load is in progress.
@@ -89,7 +87,16 @@ class ViewCursor(Cursor[None]):
         self._held = {}
         self._state.cut_off()
 
-    def advance(self, line: Fields) -> tuple[None]:
+    def advance_at_once(self, lines: list[bytes]) -> bool:
+        if self.reached is not None:
+            return False
+        entries = plain_entries(b"".join(lines), len(lines))
+        if not entries:
+            return False
+        self._held.update({item.key: item for item in entries})
+        return True
+
+    def advance(self, line: Fields) -> None:
         revision = line["revision"]
         if line["type"] == "progress":
             if self.reached is None or revision >= (self._held_revision if self._held
@@ -100,9 +107,8 @@ class ViewCursor(Cursor[None]):
                 self._complete(self._held_revision)
             item, self._held_revision = entry(line), revision
             self._held[item.key] = item if line["type"] == "put" else None
-            if line.get("whole") and self.reached is not None:
+            if self.reached is not None and line.get("whole"):
                 self._complete(revision)
-        return (None,)
 
     def _complete(self, revision: int) -> None:
         self._state.apply(self._held, revision, is_all=self.reached is None)

@@ -6,7 +6,7 @@ import contextlib
 import math
 import threading
 import time
-from typing import Generic, Optional
+from typing import Generic, Iterator, Optional
 
 from ._channel import Channel
 from ._cluster import BaseClient
@@ -26,8 +26,6 @@ class Cursor(Generic[T]):
 
     gives_none = False
     has_progress = True
-    # Whether `advance` returns items. If not, all lines that have arrived are processed at once.
-    gives_items = True
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
@@ -43,6 +41,10 @@ class Cursor(Generic[T]):
 
     def disconnected(self) -> None:
         """Called after the connection has failed, before reconnecting."""
+
+    def advance_at_once(self, lines: list[bytes]) -> bool:
+        """Processes unparsed lines, if there is a faster way than `advance`. Returns True if so."""
+        return False
 
     def advance(self, line: Fields) -> tuple[T] | None:
         """Processes a response line. Returns its item in a 1-tuple, or None if nothing is new."""
@@ -73,8 +75,9 @@ class EventCursor(Cursor[Event]):
         if key in self._given:
             return None
         self._given.add(key)
-        before = field(line.get("previous", {}), "value")
-        return (Event(line["type"], key, field(line, "value"), revision, before),)
+        before = field(line["previous"], "value") if "previous" in line else None
+        fields = line["type"], key, field(line, "value"), revision, before
+        return (tuple.__new__(Event, fields),)  # This is faster than the constructor.
 
 
 class LeaderCursor(Cursor[Optional[Entry]]):
@@ -104,6 +107,8 @@ class BaseWatch(ProcessBound, Generic[T]):
         self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
+        # The lines from the channel that have been parsed, but that the cursor has not seen yet.
+        self._parsed: Iterator[Fields] = iter(())
         self._reading = threading.Lock()
         self._cancelled = False
         self._silence_max = math.inf
@@ -136,8 +141,10 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def _after_fork(self) -> None:
         self._channel, self._reading = None, threading.Lock()
+        self._parsed = iter(())
 
     def _hang_up(self) -> None:
+        self._parsed = iter(())
         channel, self._channel = self._channel, None
         if channel:
             channel.close()
@@ -195,6 +202,11 @@ class BaseWatch(ProcessBound, Generic[T]):
             if not channel:
                 self._connect(node)
                 return None
+            for fields in self._parsed:
+                if "cluster_id" in fields:
+                    self._cursor.check_cluster(fields)
+                if found := self._cursor.advance(fields):
+                    return found
             until = min(deadline, channel.heard + self._silence_max)
             line = await channel.next_line(waiting, until)
             if line is not None:
@@ -206,10 +218,9 @@ class BaseWatch(ProcessBound, Generic[T]):
                 if self._cursor.has_progress:
                     self._silence_max = SILENCE_SECONDS_MAX
                 found = self._cursor.advance(fields)
-                if not self._cursor.gives_items:
-                    for fields in parse_responses(channel.received_lines()):
-                        self._cursor.check_cluster(fields)
-                        self._cursor.advance(fields)
+                lines = channel.received_lines()
+                if lines and not self._cursor.advance_at_once(lines):
+                    self._parsed = parse_responses(lines)
                 return found
             if channel.ended and not self.closed:
                 await channel.succeeded(waiting)

@@ -155,11 +155,10 @@ def test_random_transactions_and_faults(cluster: Cluster, client: Client, sideca
     history: dict[int, dict[bytes, bytes]] = {0: {}}
     shown: dict[int, Snapshot] = {}
 
-    def look_after_each_line(cursor: ViewCursor, line: Fields) -> tuple[None]:
+    def look_after_each_line(cursor: ViewCursor, line: Fields) -> None:
         advance(cursor, line if has_marks else {**line, "whole": False})
         if state := cursor._state.snapshot():
             shown[id(state)] = state
-        return (None,)
 
     def write() -> int:
         values = {f"{key}/{name}".encode(): b"%d" % len(history) * dice.choice([0, 1, 1, 20_000])

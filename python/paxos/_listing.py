@@ -33,7 +33,7 @@ class Listing:
         started = time.monotonic()
         first, comma = head + len(ITEMS_START), separator + 1
         items = bytes(partial[first:comma])
-        entries = plain_entries(items, items.count(ITEM_SEPARATOR) + 1)
+        entries = plain_entries(items, ITEM_SEPARATOR)
         self._entries += entries or map(entry, json.loads(f"[{items.decode()}]"))
         del partial[first:comma + 1]
         self.seconds += time.monotonic() - started

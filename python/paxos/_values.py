@@ -112,22 +112,22 @@ def field(item: Fields, name: str) -> bytes | None:
 
 def entry(item: Fields) -> Entry:
     """Converts an item of a response to an `Entry`."""
-    if "key" in item and "value" in item:
-        # Lists and views spend much of their time here, and this takes half as long.
-        fields = item["key"].encode(), item["value"].encode(), item["revision"]
-        return tuple.__new__(Entry, fields)
-    return Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
+    # Lists and views spend much of their time here, so this avoids calls of Python functions.
+    key = item["key"].encode() if "key" in item else field(item, "key") or b""
+    value = item["value"].encode() if "value" in item else field(item, "value") or b""
+    return tuple.__new__(Entry, (key, value, item["revision"]))
 
 
-def plain_entries(text: bytes, count: int) -> list[Entry] | None:
-    """Extracts the entries from `count` JSON items, in half the time that parsing them takes.
+def plain_entries(text: bytes, separator: bytes) -> list[Entry] | None:
+    """Extracts the entries from a series of JSON items, in half the time that parsing them takes.
 
     Returns None unless every item is an entry without escape sequences and without base64.
     """
-    if b"\\" in text:
+    # Binary values usually come together, so a look at the beginning avoids most futile searches.
+    if b"\\" in text or b'_base64"' in text[:1000]:
         return None
     found = TEXT_ENTRY.findall(text)
-    if len(found) != count:
+    if len(found) != text.count(separator) + 1:
         return None
     return [tuple.__new__(Entry, (key, value, int(revision))) for key, value, revision in found]
 

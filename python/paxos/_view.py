@@ -90,7 +90,7 @@ class ViewCursor(Cursor[None]):
     def advance_at_once(self, lines: list[bytes]) -> bool:
         if self.reached is not None:
             return False
-        entries = plain_entries(b"".join(lines), len(lines))
+        entries = plain_entries(b"\n".join(lines), b"\n")
         if not entries:
             return False
         self._held.update({item.key: item for item in entries})

@@ -88,16 +88,18 @@ def test_a_list_may_arrive_in_chunks_of_any_size(odd: dict[str, str], step: int)
 
 def test_only_plain_entries_bypass_the_json_parser() -> None:
     plain = b'{"type":"put","key":"k","value":"v","revision":12,"version":1}'
-    assert plain_entries(plain * 2, 2) == [paxos.Entry(b"k", b"v", 12)] * 2
-    assert plain_entries(plain + b'{"type":"progress","revision":12}', 2) is None
-    assert plain_entries(plain.replace(b'"v"', b'"\\n"'), 1) is None
+    assert plain_entries(plain + b"\n" + plain, b"\n") == [paxos.Entry(b"k", b"v", 12)] * 2
+    assert plain_entries(plain + b'\n{"type":"progress","revision":12}', b"\n") is None
+    assert plain_entries(plain.replace(b'"v"', b'"\\n"'), b"\n") is None
+    binary = plain.replace(b'"value"', b'"value_base64"')
+    assert plain_entries(b"\n".join([plain] * 100 + [binary]), b"\n") is None
 
 
 def test_parsing_a_list_does_not_count_towards_the_timeout(
         either: paxos.Client, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
     put_plain_keys(either, key)
 
-    def slow(text: bytes, count: int) -> None:
+    def slow(text: bytes, separator: bytes) -> None:
         time.sleep(len(text) / 200_000)  # More than two seconds in total.
 
     monkeypatch.setattr("paxos._listing.plain_entries", slow)

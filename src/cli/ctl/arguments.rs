@@ -494,7 +494,7 @@ mod tests {
     fn typed(argument: &clap::Arg, value: Option<&str>) -> Vec<String> {
         let flag = argument.get_long().map(|long| format!("--{long}"));
         let dashes = argument.is_last_set().then(|| "--".to_owned());
-        let value = value.filter(|_| argument.get_action().takes_values());
+        let value = if argument.get_action().takes_values() { value } else { None };
         flag.into_iter().chain(dashes).chain(value.map(str::to_owned)).collect()
     }
 

@@ -251,9 +251,11 @@ impl<V: Clone> Recovered<V> {
                 self.configurations = point.configurations;
             }
             Record::Voter(generation) => {
-                (self.generation, self.fenced) = (Some(generation), false);
+                self.generation = Some(generation);
+                self.fenced = false;
                 // The new generation is not bound by the old generation's promise and votes.
-                (self.promised, self.votes) = (Ballot::ZERO, BTreeMap::new());
+                self.promised = Ballot::ZERO;
+                self.votes = BTreeMap::new();
             }
             Record::Fenced => self.fenced = true,
         }

@@ -134,7 +134,8 @@ impl ClusterHealth {
     pub fn report(self, probe: Probe) -> ProbeReport {
         let check = match probe {
             Probe::Live => Check::new("process", None),
-            Probe::Startup => Check::new("connected", self.trouble.filter(|_| !self.has_connected)),
+            Probe::Startup if self.has_connected => Check::new("connected", None),
+            Probe::Startup => Check::new("connected", self.trouble),
             Probe::Ready => Check::new("cluster", self.trouble),
         };
         ProbeReport { checks: vec![check] }

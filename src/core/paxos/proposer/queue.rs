@@ -318,7 +318,9 @@ impl<V: Value> CommandQueue<V> {
     pub(crate) fn restart(&mut self) {
         let all = self.overtaken.iter().chain(&self.waiting);
         self.held = all.filter_map(|waiting| waiting.command.request()).collect();
-        (self.commit_ticks, self.is_overloaded, self.last_expensive) = (0, false, Slot(0));
+        self.commit_ticks = 0;
+        self.is_overloaded = false;
+        self.last_expensive = Slot(0);
     }
 
     /// Drops all commands. Each is retried by the node that received it from the client.

@@ -106,7 +106,8 @@ impl Memory {
 
     /// Switches to a new voter generation, which has made no pledges yet.
     pub fn reborn(&mut self, generation: VoterGeneration) {
-        (self.generation, self.since) = (Some(generation), None);
+        self.generation = Some(generation);
+        self.since = None;
     }
 
     /// Records a pledge that the acceptor sends.

@@ -411,7 +411,8 @@ impl<'a> TreeRows<'a> {
             Ok(at) if matches!(from, Bound::Excluded(_)) => at + 1,
             Ok(at) | Err(at) => at,
         };
-        (self.keys, self.values) = (node.keys.view(), node.values[at..].iter());
+        self.keys = node.keys.view();
+        self.values = node.values[at..].iter();
     }
 }
 

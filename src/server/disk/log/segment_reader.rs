@@ -155,7 +155,8 @@ impl SegmentReader {
             LogError::Record { path, offset, error }
         })?;
         // The checkpoint is not a record, so it must not advance the log position.
-        (self.position, self.last_block) = (self.header.first, None);
+        self.position = self.header.first;
+        self.last_block = None;
         self.horizon = sparse::first_horizon(&self.header, self.offset);
         Ok(Some(checkpoint))
     }

@@ -154,7 +154,10 @@ impl LinkTask {
     /// Publishes the consensus link's address if this node dialled it, and otherwise withdraws it.
     fn record_linked(&self, is_dialled: bool) {
         if self.lane == Lane::Consensus {
-            let used = self.last.as_ref().filter(|_| is_dialled).map(|(_, used)| used.as_str());
+            let used = match &self.last {
+                Some((_, used)) if is_dialled => Some(used.as_str()),
+                _ => None,
+            };
             self.context.routes.set_linked(self.peer, used);
         }
     }

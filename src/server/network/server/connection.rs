@@ -159,7 +159,7 @@ impl SshHandler {
         };
         // Subsystems carry binary frames, so they bypass the terminal even if there is one.
         let is_text = !matches!(request, ExecRequest::Subsystem(_));
-        let terminal = channel.terminal.as_ref().filter(|_| is_text);
+        let terminal = if is_text { channel.terminal.as_ref() } else { None };
         let pty = terminal.map(|terminal| terminal.pty.clone());
         let write = Arc::new(write);
         // Keep back part of an OpenSSH client's window, to detect that its reader has exited.

@@ -196,7 +196,9 @@ impl NodeStatus {
     /// Reports that this node serves no requests, although it may have a leader.
     pub(crate) fn stop_serving(&mut self) {
         if self.health != Health::NoQuorum {
-            (self.health, self.fails_with_leader, self.is_ailing) = (Health::NoQuorum, true, true);
+            self.health = Health::NoQuorum;
+            self.fails_with_leader = true;
+            self.is_ailing = true;
             let causes = std::mem::replace(&mut self.why, "requests fail at this node".to_owned());
             if !causes.is_empty() {
                 join(&mut self.why, &causes);

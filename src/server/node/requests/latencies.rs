@@ -50,7 +50,8 @@ pub(crate) struct MeanLatency {
 
 impl MeanLatency {
     pub(crate) fn add(&mut self, took: Duration) {
-        (self.count, self.total) = (self.count.saturating_add(1), self.total.saturating_add(took));
+        self.count = self.count.saturating_add(1);
+        self.total = self.total.saturating_add(took);
     }
 
     pub(crate) fn count(&self) -> u64 {

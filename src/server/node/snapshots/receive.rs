@@ -161,9 +161,11 @@ impl Incoming {
     fn request_from(&mut self, from: NodeId, now: Duration, network: &mut Network<impl Peers>) {
         self.from = from;
         self.bytes_seen = (network.bulk_lane(from).map(|lane| lane.snapshot_bytes), now);
-        (self.arrived, self.requested) = (self.written, self.written);
+        self.arrived = self.written;
+        self.requested = self.written;
         self.early.clear();
-        (self.since, self.measured) = (now, (now, self.written));
+        self.since = now;
+        self.measured = (now, self.written);
         if self.slot.is_none() {
             let request = SnapshotMessage::Ask { slot: None, offset: 0 };
             network.send(&[from], PeerMessage::Snapshot(request));
@@ -237,7 +239,8 @@ impl SnapshotTransfer {
     pub(super) fn exclude(&mut self, peers: BTreeSet<NodeId>) {
         if !self.excluded.is_subset(&peers) {
             // A previously excluded peer is usable again, so retry without delay.
-            (self.failed, self.not_before) = (0, Duration::ZERO);
+            self.failed = 0;
+            self.not_before = Duration::ZERO;
         }
         self.excluded = peers;
     }
@@ -273,7 +276,8 @@ impl SnapshotTransfer {
         let for_rows = || self.rows.and_then(|_| self.sources(node, network).first().copied());
         // `hint` is a peer that should have a snapshot. Without one, there is nothing to download.
         let Some(hint) = node.replica().and_then(Replica::needs_snapshot).or_else(for_rows) else {
-            (self.current, self.failed) = (None, 0);
+            self.current = None;
+            self.failed = 0;
             self.ranks.clear();
             return;
         };
@@ -452,7 +456,8 @@ impl SnapshotTransfer {
         }
         let timeout = now.saturating_sub(incoming.since) * TIMEOUT_FACTOR;
         incoming.timeout = timeout.clamp(CHUNK_TIMEOUT_MIN, CHUNK_TIMEOUT_MAX);
-        (incoming.written, incoming.since) = (next, now);
+        incoming.written = next;
+        incoming.since = now;
         // `next` may be beyond the chunks requested so far, if the disk thread still has part of
         // this file from an earlier download. Skip that part.
         incoming.arrived = incoming.arrived.max(next);

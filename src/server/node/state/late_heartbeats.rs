@@ -59,7 +59,8 @@ impl LastHeartbeat {
     fn is_delayed(&mut self, socket_bytes: Option<u64>, now: Duration) -> bool {
         let before = std::mem::replace(&mut self.socket_bytes, socket_bytes);
         if before.is_some() && socket_bytes > before {
-            (self.arrivals, self.arrived) = (self.arrivals + 1, now);
+            self.arrivals += 1;
+            self.arrived = now;
             if self.arrivals >= SATURATED_TICKS {
                 self.saturated_until = now + SATURATED_FOR;
             }

@@ -36,7 +36,8 @@ impl Probes {
 
     /// Returns the token and the query for a new probe. Probes are never retried.
     pub(crate) fn next(&mut self, now: Duration) -> (u64, Question) {
-        (self.count, self.sent) = (self.count + 1, now);
+        self.count += 1;
+        self.sent = now;
         let request = Request::txn(Txn::default());
         let requester = Requester::default();
         let purpose = Purpose::Respond;

@@ -269,7 +269,7 @@ impl Settings {
         config.window_size = window_size;
         config.maximum_packet_size = PACKET_BYTES;
         config.channel_buffer_size = OUTPUT_MESSAGES_MAX;
-        // A host must present a certificate. Plain host keys are rejected.
+        // The handshake may agree on a plain host key, but `verify_host` accepts only certificates.
         config.preferred = preferred(host_keys.clone(), host_keys);
         config.inactivity_timeout = Some(inactivity(keepalive, self.keepalive_max));
         config.keepalive_interval = Some(keepalive);

@@ -63,14 +63,15 @@ async fn a_flood_of_gossip_is_rate_limited_and_does_not_delay_heartbeats() {
             break;
         }
     }
-    assert!(flood.await.unwrap().is_err(), "the node closed the flooding connection");
+    let ran_until_timeout = flood.await.unwrap().is_err();
+    assert!(ran_until_timeout, "the node should keep the flooding connection open");
     let (accepted, refused) =
         (node2.events.take_gossip(1).await.len(), &node2.counters.gossip_refused);
     latencies.sort();
     let median = latencies[latencies.len() / 2];
     println!("{accepted} accepted, {} refused; a heartbeat took {median:?}", refused.value());
-    // A node accepts 16 gossip messages a second. It also pauses reading, so it does not even see
-    // most of the flood.
+    // A node accepts 16 gossip messages a second; the bound allows for a burst, and for a slow
+    // machine. The node also pauses reading, so it does not even see most of the flood.
     assert!(accepted < 20 * 16, "{accepted} messages were accepted");
     assert!((1..20_000).contains(&refused.value()), "{} were refused", refused.value());
     // If heartbeats were read as slowly as the flood, most would take half a second.

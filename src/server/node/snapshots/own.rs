@@ -160,7 +160,8 @@ impl OwnSnapshots {
     pub(super) fn admits(&mut self, due: &Due, is_read: bool) -> bool {
         // A node that has lost the learner role has no store, so its new snapshots contain no data.
         // The snapshot from its time as a learner may be the only copy of the data. Do not replace
-        // that snapshot until other nodes have stored a newer one.
+        // that snapshot until other nodes have stored a newer one. `due.covers` shows that, because
+        // it comes from a truncation point, which the leader proposes only for stored snapshots.
         let may_hold_rows = self.newest.is_some_and(|newest| due.covers <= newest.slot);
         if due.snapshot.store.is_none() && may_hold_rows {
             return false;

@@ -20,6 +20,7 @@ use crate::network::server::session::{ExecRequest, ExecSession, OutputEvent};
 use crate::telemetry::throttle::throttled;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use crate::tenants::buffers::ConnectionBudget;
+use bytes::Buf;
 use paxos_ssh_core::store::leases::scope::LoginName;
 use paxos_ssh_interface::files::descriptors::{self, Priority};
 use paxos_ssh_interface::log::debug;
@@ -267,7 +268,8 @@ async fn write_event(to: &mut OwnedWriteHalf, event: OutputEvent) -> io::Result<
             (PieceKind::Exit, vec![exit].into(), true)
         }
     };
-    to.write_all(&piece_header(kind, bytes.len())).await?;
-    to.write_all(&bytes).await?;
+    // One system call for both parts, so that the client wakes only once.
+    let header = piece_header(kind, bytes.len());
+    to.write_all_buf(&mut Buf::chain(header.as_slice(), bytes)).await?;
     Ok(is_last)
 }

@@ -140,8 +140,8 @@ impl Spare {
         let mut start = header.encode();
         start.extend(checkpoint.into_iter().flat_map(|(block, _)| block));
         let offset = start.len() as u64;
-        // A regular segment is already full of the pattern. A sparse one gets only a short stretch of
-        // it now, which ends at the offset `horizon`.
+        // A regular segment is already full of the pattern. A sparse one gets only a short stretch
+        // of it now, which ends at the offset `horizon`.
         let horizon = sparse::first_horizon(&header, offset);
         if is_sparse {
             start.extend(sparse::pattern_ahead(seed, offset, horizon));

@@ -347,7 +347,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Write(write) => self.on_write(write, now),
             Event::Request(request) => self.on_request(request, now),
             Event::View(reply) => reply(Ok(self.views().load_full())),
-            Event::Read(read) => proposals.requests.push_read(read),
+            Event::Read(read) => {
+                node.client_reads += 1;
+                proposals.requests.push_read(read);
+            }
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.release(token, network),
             Event::StoreCall(from, call) => self.on_store_call(from, call, now),

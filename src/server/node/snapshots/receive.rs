@@ -33,8 +33,9 @@ use std::time::Duration;
 const CHUNKS_IN_FLIGHT: u64 = 4;
 
 /// A node that is missing log entries starts a download only after it has applied no slot for this
-/// long. In the meantime, it may find a peer whose log still has those entries. A new node does not
-/// wait, because it would have to fetch the whole log, and has no store that a download could free.
+/// long. In the meantime, it may find a peer whose log still has those entries. A new learner does
+/// not wait, because the snapshot gives it the same data as the whole log would. A node without a
+/// store always waits, because it would get only the header.
 const START_DELAY: Duration = Duration::from_secs(1);
 
 /// The minimum time that a source may be silent before the download switches to another peer.
@@ -283,8 +284,8 @@ impl SnapshotTransfer {
         };
         let Some(incoming) = &mut self.current else {
             let is_stalled = now.saturating_sub(self.applied.1) >= START_DELAY;
-            let is_new = applied == Slot(0);
-            if (is_stalled || is_new || self.rows.is_some()) && now >= self.not_before {
+            let is_new_learner = applied == Slot(0) && needs_rows(node);
+            if (is_stalled || is_new_learner || self.rows.is_some()) && now >= self.not_before {
                 self.begin(hint, node, network);
             }
             return;

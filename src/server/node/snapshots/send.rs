@@ -21,8 +21,13 @@ use std::time::Duration;
 /// keys is sent in ten seconds.
 const SNAPSHOT_BYTES_PER_SECOND: u64 = 32 << 20;
 
-/// How many times higher the limit is while clients are idle.
+/// How many times higher the limit is while clients are idle. This applies only to peers with a
+/// role, which are few. Chunks for hundreds of other members would pile up in their send queues.
 const IDLE_SPEEDUP: u32 = 8;
+
+/// Clients count as idle this long after their last request. It is longer than a write takes
+/// between distant sites, so a client that writes one key after another never counts as idle.
+const IDLE_AFTER: Duration = Duration::from_millis(250);
 
 /// The approximate size of a chunk.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -48,8 +53,10 @@ pub(crate) struct Readers {
     clients_waiting: VecDeque<PieceWanted>,
     /// When the rate limit allows the next chunk to be read.
     next: Duration,
-    /// The node's count of work for clients when the last chunk was read.
+    /// The node's count of work for clients, as last passed to `serve`.
     client_work: u64,
+    /// When clients count as idle, unless `client_work` changes before then.
+    idle_at: Duration,
     /// For each peer, the slot of the snapshot that it is downloading, and when the last chunk was
     /// sent.
     sent: BTreeMap<NodeId, (Slot, Duration)>,
@@ -68,20 +75,23 @@ impl Readers {
         self.waiting.pop_front().or_else(|| self.clients_waiting.pop_front())
     }
 
-    /// Starts as many chunk reads as the rate limit allows. Clients count as active if the counter
-    /// `client_work` has changed since the previous chunk.
+    /// Starts as many chunk reads as the rate limit allows. `client_work` is a counter that grows
+    /// while clients are active.
     pub(crate) fn serve(&mut self, disk: &mut dyn Snapshots, now: Duration, client_work: u64) {
+        if client_work != self.client_work {
+            self.client_work = client_work;
+            self.idle_at = now + IDLE_AFTER;
+        }
+
         // Keep `next` at most one tick in the past, so that an idle period does not allow a burst.
         // One tick of slack is needed to reach the full rate, because a chunk that becomes due
         // between two ticks is read late.
         self.next = self.next.max(now.saturating_sub(TICK));
-        while self.next <= now
-            && let Some(wanted) = self.next_wanted()
-        {
+        while self.next <= now {
+            let is_fast = now >= self.idle_at && !self.waiting.is_empty();
+            let Some(wanted) = self.next_wanted() else { break };
             disk.read_for_peer(wanted);
-            let is_idle = client_work == self.client_work;
-            self.next += if is_idle { CHUNK_INTERVAL / IDLE_SPEEDUP } else { CHUNK_INTERVAL };
-            self.client_work = client_work;
+            self.next += if is_fast { CHUNK_INTERVAL / IDLE_SPEEDUP } else { CHUNK_INTERVAL };
         }
     }
 

@@ -67,8 +67,8 @@ pub(crate) struct Node<W> {
     /// The local time at which this node last applied an entry that it had timestamped as leader.
     /// Reset to `None` when it applies an entry from another ballot.
     stamped: Option<Duration>,
-    /// How often this node has requested a read index.
-    read_rounds: u64,
+    /// The number of linearizable reads that clients have sent to this node.
+    pub(crate) client_reads: u64,
 }
 
 impl<W: World> Node<W> {
@@ -116,7 +116,7 @@ impl<W: World> Node<W> {
             history,
             flushed,
             stamped: None,
-            read_rounds: 0,
+            client_reads: 0,
         })
     }
 
@@ -272,15 +272,14 @@ impl<W: World> Node<W> {
     }
 
     /// Returns a counter that grows while clients write to the cluster, or send linearizable reads
-    /// to this node. In an idle cluster, it grows only with an occasional probe.
+    /// to this node.
     pub(crate) fn client_work(&self) -> u64 {
-        self.applied.slot().0 + self.read_rounds
+        self.applied.slot().0 + self.client_reads
     }
 
     /// Requests a read index from the leader: the slot that must be applied before the reads with
     /// this token can be served.
     pub(crate) fn read(&mut self, token: u64) {
-        self.read_rounds += 1;
         if let Some((replica, effects)) = self.protocol() {
             replica.read(Token(token), effects);
         }

@@ -3,7 +3,7 @@
 //! The node downloads the snapshot in chunks (`Piece` messages) from one peer at a time, its
 //! source. The test plays the peers and the node's snapshot storage.
 
-use super::{ClusterLog, LEADER, ME, MINUTE, Node, PEER, SECOND, start_node};
+use super::{ClusterLog, LEADER, ME, MINUTE, Node, PEER, SECOND, WITNESS, start_node};
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_core::paxos::message::Statement;
@@ -45,7 +45,7 @@ fn a_node_with_entries_looks_for_the_missing_ones_before_it_downloads_a_snapshot
 }
 
 #[test]
-fn a_new_node_downloads_a_snapshot_at_once() {
+fn a_new_learner_downloads_a_snapshot_at_once() {
     let mut node = Node::start(ME);
     node.advance(TICK);
     node.fall_behind(Slot(100));
@@ -53,18 +53,33 @@ fn a_new_node_downloads_a_snapshot_at_once() {
     assert_eq!(take_requests(&mut node), [(LEADER, None, 0)]);
 }
 
-/// Returns how many chunks of 1 MiB a node reads in one second for a peer that always wants more.
-/// `clients` runs before each tick.
-fn chunks_per_second(clients: impl Fn(&mut Node, &mut ClusterLog)) -> usize {
+/// The entries in a witness's log may be the only second copy of recent writes.
+#[test]
+fn a_new_witness_looks_for_the_entries_before_it_downloads_a_snapshot() {
+    let mut node = Node::start(WITNESS);
+    node.advance(TICK);
+    node.fall_behind(Slot(100));
+    node.advance(TICK);
+    assert_eq!(take_requests(&mut node), []);
+    node.advance(SECOND);
+    assert_eq!(take_requests(&mut node), [(LEADER, None, 0)]);
+}
+
+/// Returns how many chunks of 1 MiB a node reads in one second for `peer`, which always wants more.
+/// `clients` runs at every tenth tick.
+fn chunks_per_second(peer: NodeId, clients: impl Fn(&mut Node, &mut ClusterLog)) -> usize {
     let (mut node, mut cluster_log) = start_node();
+    node.advance(TICK);
     node.advance(MINUTE);
     let chunks_read = |node: &Node| node.storage.0.lock().unwrap().wanted.len();
     let mut requested = 0;
-    for _ in 0..SECOND.as_millis() / TICK.as_millis() {
-        clients(&mut node, &mut cluster_log);
+    for tick in 0..SECOND.as_millis() / TICK.as_millis() {
+        if tick % 10 == 0 {
+            clients(&mut node, &mut cluster_log);
+        }
         while requested < chunks_read(&node) + 4 {
             let request = SnapshotMessage::Ask { slot: None, offset: requested as u64 };
-            node.handle(Event::SnapshotMessage(PEER, request));
+            node.handle(Event::SnapshotMessage(peer, request));
             requested += 1;
         }
         node.advance(TICK);
@@ -74,20 +89,27 @@ fn chunks_per_second(clients: impl Fn(&mut Node, &mut ClusterLog)) -> usize {
 
 #[test]
 fn a_snapshot_is_sent_slowly_only_while_clients_write_or_read() {
-    let idle = chunks_per_second(|_, _| {});
+    let idle = chunks_per_second(PEER, |_, _| {});
     assert!((240..=270).contains(&idle), "{idle} chunks without clients");
 
-    let with_writes = chunks_per_second(|node, cluster_log| {
+    let with_writes = chunks_per_second(PEER, |node, cluster_log| {
         cluster_log.append_puts(1);
         node.catch_up(cluster_log);
     });
     assert!((30..=36).contains(&with_writes), "{with_writes} chunks beside writes");
 
-    let with_reads = chunks_per_second(|node, _| {
+    let with_reads = chunks_per_second(PEER, |node, _| {
         let deadline = node.clock.now() + MINUTE;
         node.handle(Event::Read(Read { deadline, reply: Box::new(drop) }));
     });
     assert!((30..=36).contains(&with_reads), "{with_reads} chunks beside reads");
+}
+
+/// Hundreds of such members may ask at once, and the chunks for all of them would fill the memory.
+#[test]
+fn a_snapshot_is_always_sent_slowly_to_a_node_without_a_role() {
+    let chunks = chunks_per_second(NodeId(9), |_, _| {});
+    assert!((30..=36).contains(&chunks), "{chunks} chunks");
 }
 
 #[test]

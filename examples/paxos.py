@@ -2844,6 +2844,18 @@ class Call:
 #
 # Requests normally travel as single lines over a shared `paxos batch` connection.
 
+# The space in a batch line that is reserved for the verb and the options of a put.
+PUT_OPTIONS_BYTES = 4096
+
+
+def fits_line(key: bytes, value: bytes) -> bool:
+    """Returns whether a put can be sent as a batch line, without a transaction to encode it."""
+    if b"\n" in key or b"\n" in value or value == b"-":
+        return False
+    if len(value) <= BATCH_LINE_MAX // 4:
+        return True
+    return len(enclosed(key)) + len(enclosed(value)) <= BATCH_LINE_MAX - PUT_OPTIONS_BYTES
+
 
 class Calls(Requests):
     async def get(self, key: Text, *flags: str) -> Entry:
@@ -2867,8 +2879,7 @@ class Calls(Requests):
                   ttl: float | None = None) -> int:
         """Writes a key. `revision`, `lease` and `ttl` must match the options in `flags`."""
         key, value = as_bytes(key), as_bytes(value)
-        fits_line = not (b"\n" in value or b"\n" in key or value == b"-")
-        if not fits_line and not self.client._is_local and not isinstance(ttl, str):
+        if not fits_line(key, value) and not self.client._is_local and not isinstance(ttl, str):
             try:
                 put = Op.put(key, value, lease=lease, ttl=ttl)
                 return await self._put_by_txn(put, revision, request_id)

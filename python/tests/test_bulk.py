@@ -14,6 +14,7 @@ from harness import PATIENCE, Cluster
 
 import paxos
 from paxos import aio
+from paxos._link import BATCH_LINE_MAX
 from paxos._listing import Listing
 from paxos._values import entry, parse_responses, plain_entries
 
@@ -152,6 +153,17 @@ def test_a_large_value_needs_no_new_login(
         client.put(key, largest + b"x")
     assert caught.value.code == "too_large"
     client.delete(key)
+
+
+@pytest.mark.parametrize("key_quotes", [0, 400])
+def test_a_value_that_is_too_long_when_quoted_is_written(
+        client: paxos.Client, key: str, key_quotes: int) -> None:
+    name = key.encode() + b"\0'" + b'"' * key_quotes
+    for quotes in (1_100_000, BATCH_LINE_MAX // 2 - 20, BATCH_LINE_MAX // 2 - 400):
+        value = b"'" + b'"' * quotes
+        revision = client.put(name, value)
+        assert client.get(name) == (name, value, revision)
+    client.delete(name)
 
 
 def test_a_ready_socket_lets_other_tasks_run() -> None:

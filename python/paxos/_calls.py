@@ -27,6 +27,9 @@ def fits_line(key: bytes, value: bytes) -> bool:
         return False
     if len(value) <= BATCH_LINE_MAX // 4:
         return True
+    # If a node rejects a line with a carriage return, its hint blames the line endings of a file.
+    if b"\r" in key or b"\r" in value:
+        return False
     return len(enclosed(key)) + len(enclosed(value)) <= BATCH_LINE_MAX - PUT_OPTIONS_BYTES
 
 

@@ -166,6 +166,15 @@ def test_a_value_that_is_too_long_when_quoted_is_written(
     client.delete(name)
 
 
+@pytest.mark.parametrize(("name", "start"), [("k", b"\r"), ("k\rk", b"")])
+def test_a_value_above_the_limit_gets_no_hint_about_line_endings(
+        client: paxos.Client, name: str, start: bytes) -> None:
+    with pytest.raises(paxos.Error) as caught:
+        client.put(name, start + b"x" * 1_600_000)
+    assert caught.value.code == "too_large"
+    assert "line endings" not in str(caught.value)
+
+
 def test_a_ready_socket_lets_other_tasks_run() -> None:
     async def main() -> None:
         near, far = socket.socketpair()

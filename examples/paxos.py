@@ -1540,28 +1540,46 @@ class Listing:
         # The time spent on parsing, during which the client did not wait for the node.
         self.seconds = 0.0
 
-    def take(self, partial: bytearray) -> None:
-        """Converts the complete items in an incomplete line, and removes them from the line."""
+    def take(self, partial: bytearray) -> bool:
+        """Converts a chunk of items and removes it from an incomplete line. Returns True if so."""
         head = partial.find(ITEMS_START, 0, HEAD_BYTES_MAX)
         # Search only the latest bytes, so that a large value is not searched many times.
-        separator = partial.rfind(ITEM_SEPARATOR, -READ_BYTES)
-        if head < 0 or separator < 0:
-            return
-        started = time.monotonic()
-        first, comma = head + len(ITEMS_START), separator + 1
-        items = bytes(partial[first:comma])
-        entries = plain_entries(items, ITEM_SEPARATOR)
-        self._entries += entries or map(entry, json.loads(f"[{items.decode()}]"))
-        del partial[first:comma + 1]
-        self.seconds += time.monotonic() - started
+        if head < 0 or partial.rfind(ITEM_SEPARATOR, -READ_BYTES) < 0:
+            return False
+        first = head + len(ITEMS_START)
+        rest = self._convert_chunk(partial, first)
+        # A bytearray shrinks at its start without moving the bytes that follow, unlike with `del`.
+        partial[:rest] = partial[:first]
+        return True
 
     def complete(self, line: bytes) -> Fields:
         """Parses what `take` has left of a line. The items of the result are all the entries."""
-        rest = bytearray(line)
-        self.take(rest)
-        response = parse_response(bytes(rest))
+        head = line.find(ITEMS_START, 0, HEAD_BYTES_MAX)
+        if head >= 0:
+            first = rest = head + len(ITEMS_START)
+            last_separator = line.rfind(ITEM_SEPARATOR)
+            while rest < last_separator:
+                rest = self._convert_chunk(line, rest)
+            line = line[:first] + line[rest:]
+        response = parse_response(line)
         self._entries += map(entry, response["items"])
         return {**response, "items": self._entries}
+
+    def _convert_chunk(self, line: bytes | bytearray, start: int) -> int:
+        """Converts some items from `start`, which a separator must follow. Returns the next start.
+
+        Parsing copies the text several times, so a chunk is only about as long as one read.
+        """
+        started = time.monotonic()
+        separator = line.find(ITEM_SEPARATOR, start + READ_BYTES)
+        if separator < 0:
+            separator = line.rfind(ITEM_SEPARATOR, start)
+        comma = separator + 1
+        items = bytes(line[start:comma])
+        entries = plain_entries(items, ITEM_SEPARATOR)
+        self._entries += entries or map(entry, json.loads(f"[{items.decode()}]"))
+        self.seconds += time.monotonic() - started
+        return comma + 1
 
 
 # ---- _attempt.py ----
@@ -1640,8 +1658,9 @@ class CommandAttempt(Attempt):
             if channel.lines:
                 return self._parse(channel.lines.popleft())
             # Reading comes first, because a sidecar fetches a page only after it has sent the last.
-            if self._listing and not channel.has_output():
-                self._listing.take(channel.partial)
+            while self._listing and not channel.has_output():
+                if not self._listing.take(channel.partial):
+                    break
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
         if channel.ended:
@@ -1756,9 +1775,10 @@ class Link:
                         self.is_open = True
                         self._wake_all()
                 # Parsing a list here would delay the responses to other callers.
-                if channel.partial and len(self._callers) == 1:
-                    if listing := self._listings.get(self._arriving()):
-                        listing.take(channel.partial)
+                while channel.partial and len(self._callers) == 1:
+                    listing = self._listings.get(self._arriving())
+                    if not (listing and listing.take(channel.partial)):
+                        break
         finally:
             self.is_usable = False
             channel.stop()

@@ -83,8 +83,9 @@ class CommandAttempt(Attempt):
             if channel.lines:
                 return self._parse(channel.lines.popleft())
             # Reading comes first, because a sidecar fetches a page only after it has sent the last.
-            if self._listing and not channel.has_output():
-                self._listing.take(channel.partial)
+            while self._listing and not channel.has_output():
+                if not self._listing.take(channel.partial):
+                    break
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
         if channel.ended:

@@ -119,9 +119,10 @@ class Link:
                         self.is_open = True
                         self._wake_all()
                 # Parsing a list here would delay the responses to other callers.
-                if channel.partial and len(self._callers) == 1:
-                    if listing := self._listings.get(self._arriving()):
-                        listing.take(channel.partial)
+                while channel.partial and len(self._callers) == 1:
+                    listing = self._listings.get(self._arriving())
+                    if not (listing and listing.take(channel.partial)):
+                        break
         finally:
             self.is_usable = False
             channel.stop()

@@ -7,6 +7,7 @@ import json
 import random
 import socket
 import time
+import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -173,6 +174,27 @@ def test_a_value_above_the_limit_gets_no_hint_about_line_endings(
         client.put(name, start + b"x" * 1_600_000)
     assert caught.value.code == "too_large"
     assert "line endings" not in str(caught.value)
+
+
+def list_response(values: list[str]) -> bytes:
+    items = [{"key": "k", "value": value, "revision": 1} for value in values]
+    response = {"id": "1", "ok": True, "revision": 1, "items": items, "more": False}
+    return json.dumps(response, separators=(",", ":")).encode()
+
+
+@pytest.mark.parametrize("last", ["", "x" * 100_000], ids=["short", "long"])
+@pytest.mark.parametrize("start", ["", '"'])
+def test_a_list_that_arrives_unparsed_is_not_copied(start: str, last: str) -> None:
+    values = [start + "x" * 10_000] * 500 + [last]
+    line = list_response(values)
+    tracemalloc.start()
+    try:
+        entries = Listing().complete(line)["items"]
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert [item.value.decode() for item in entries] == values
+    assert peak < 1.5 * len(line)
 
 
 def test_a_ready_socket_lets_other_tasks_run() -> None:

@@ -1172,7 +1172,8 @@ class Channel(ProcessBound):
         self.lines: collections.deque[bytes] = collections.deque()
         self.ended = False
         self.errors = b""
-        # When output last arrived. Before any output, it is when the command was started.
+        # When output last arrived. Before any output, it is when the command was started. Parsing
+        # a list also advances it, because that time must not count as the node's silence.
         self.started = self.heard = time.monotonic()
         self.partial = bytearray()
 
@@ -1661,6 +1662,7 @@ class CommandAttempt(Attempt):
             while self._listing and not channel.has_output():
                 if not self._listing.take(channel.partial):
                     break
+                channel.heard = time.monotonic()
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
         if channel.ended:
@@ -1779,6 +1781,7 @@ class Link:
                     listing = self._listings.get(self._arriving())
                     if not (listing and listing.take(channel.partial)):
                         break
+                    channel.heard = time.monotonic()
         finally:
             self.is_usable = False
             channel.stop()

@@ -86,6 +86,7 @@ class CommandAttempt(Attempt):
             while self._listing and not channel.has_output():
                 if not self._listing.take(channel.partial):
                     break
+                channel.heard = time.monotonic()
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
         if channel.ended:

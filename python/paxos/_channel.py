@@ -72,7 +72,8 @@ class Channel(ProcessBound):
         self.lines: collections.deque[bytes] = collections.deque()
         self.ended = False
         self.errors = b""
-        # When output last arrived. Before any output, it is when the command was started.
+        # When output last arrived. Before any output, it is when the command was started. Parsing
+        # a list also advances it, because that time must not count as the node's silence.
         self.started = self.heard = time.monotonic()
         self.partial = bytearray()
 

@@ -123,6 +123,7 @@ class Link:
                     listing = self._listings.get(self._arriving())
                     if not (listing and listing.take(channel.partial)):
                         break
+                    channel.heard = time.monotonic()
         finally:
             self.is_usable = False
             channel.stop()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import random
 import socket
@@ -11,13 +12,16 @@ import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from harness import PATIENCE, Cluster
+from harness import PATIENCE, Cluster, until
 
 import paxos
 from paxos import aio
-from paxos._link import BATCH_LINE_MAX
+from paxos._attempt import Attempt, CommandAttempt
+from paxos._channel import Channel
+from paxos._link import BATCH_LINE_MAX, Link, LinkAttempt
 from paxos._listing import Listing
 from paxos._values import entry, parse_responses, plain_entries
+from paxos._waiting import BLOCKING, run_blocking
 
 # More keys than one read from a connection returns, and than one chunk of a view holds.
 KEYS = 1500
@@ -195,6 +199,32 @@ def test_a_list_that_arrives_unparsed_is_not_copied(start: str, last: str) -> No
         tracemalloc.stop()
     assert [item.value.decode() for item in entries] == values
     assert peak < 1.5 * len(line)
+
+
+@pytest.mark.parametrize("is_on_link", [False, True])
+def test_parsing_a_list_does_not_count_as_silence(
+        is_on_link: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    def slow(text: bytes, separator: bytes) -> None:
+        time.sleep(len(text) / 2_000_000)  # One second in total.
+
+    monkeypatch.setattr("paxos._listing.plain_entries", slow)
+    line = list_response(["x" * 1000] * 2000)
+    channel = Channel("n1")
+    channel.stream, node = socket.socketpair()
+    channel.stream.setblocking(False)
+    channel.partial += line[:-100]
+    attempt: Attempt
+    if is_on_link:
+        attempt = LinkAttempt(Link(channel), b"list", PATIENCE, paxos.NoQuorum, True)
+        run_blocking(attempt.wait(BLOCKING, 0))  # This registers the caller with the link.
+    else:
+        attempt = CommandAttempt(channel, PATIENCE, paxos.NoQuorum, True, None)
+    with node, contextlib.closing(attempt):
+        node.sendall(line[-100:-50])
+        while len(channel.partial) > 2000:
+            assert run_blocking(attempt.wait(BLOCKING, 0.05)) is None
+            assert attempt.is_delayed_by_link()
+        until(lambda: not attempt.is_delayed_by_link())
 
 
 def test_a_ready_socket_lets_other_tasks_run() -> None:

@@ -25,7 +25,10 @@ impl TerminalProcess {
         grantpt(&master).expect("access to the terminal is granted");
         unlockpt(&master).expect("the terminal can be unlocked");
         let name = ptsname(&master, Vec::new()).expect("the terminal has a name");
-        let slave = rustix::fs::open(&*name, OFlags::RDWR | OFlags::NOCTTY, Mode::empty());
+        // Without CLOEXEC, a process that outlives the program would keep the terminal open, even
+        // if another test has started it.
+        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let slave = rustix::fs::open(&*name, flags, Mode::empty());
         let slave = File::from(slave.expect("the terminal is unlocked"));
         command
             .stdin(slave.try_clone().expect("the descriptor can be cloned"))
@@ -90,6 +93,9 @@ impl TerminalProcess {
     pub fn finish(mut self) -> (Option<i32>, String, String) {
         let status = poll_until("the process exits", || {
             self.child.0.try_wait().expect("a child can be waited for")
+        });
+        poll_until("no process keeps the terminal or standard error open", || {
+            (self.reader.is_finished() && self.stderr.is_finished()).then_some(())
         });
         let stderr = self.stderr.join().expect("reading does not panic");
         self.reader.join().expect("reading does not panic");

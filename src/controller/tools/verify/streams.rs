@@ -208,8 +208,10 @@ impl Nodes for SshNodes {
             (result, span)
         };
 
-        let (flows, (result, span)) =
-            self.node_client.run(async { futures::future::join(flows, command).await });
+        // Poll the command first. If its response arrives together with the streams' responses, the
+        // command would otherwise seem to have outlasted all their requests.
+        let ((result, span), flows) =
+            self.node_client.run(async { futures::future::join(command, flows).await });
         let mut results = ResultsUnderLoad { asked: result, span, ..ResultsUnderLoad::default() };
         for (node, requests) in flows {
             match requests {
@@ -331,8 +333,10 @@ impl Flow {
         let stream =
             endpoint.ask(command.as_bytes(), endpoint.with_start_time(self.connect_timeout)).await;
         let CommandStream { mut input, mut output } = stream.map_err(|error| error.to_string())?;
-        let ((), why) =
-            futures::join!(self.send(&mut input, key, burst_sent), self.read(&mut output, began));
+        // Poll the reader first, so that the answered requests are replaced in the same poll. If
+        // all streams read before any of them sent, no request would be in flight in between.
+        let (why, ()) =
+            futures::join!(self.read(&mut output, began), self.send(&mut input, key, burst_sent));
         let mut requests = self.sent.into_inner();
         if requests.is_empty() {
             return Err(why);

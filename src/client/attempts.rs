@@ -14,7 +14,7 @@
 //! the holder counts the TTL from before the first attempt.
 
 use super::backoff::Backoff;
-use super::cluster::{Cluster, NoChannel, Opens, left_until};
+use super::cluster::{Cluster, NoChannel, Opens, QUEUED_REASON, left_until};
 use super::dialling::failure_at_bastion;
 use super::rpc::{GRACE, InFlight, RpcClient, RpcResult};
 use super::rpc_error::RpcError;
@@ -402,6 +402,10 @@ impl Results {
                 }
             }
             Step::NoChannel(NoChannel::NoTime) => {}
+            // Keep the reason of an earlier attempt, which says what is wrong with the nodes.
+            Step::NoChannel(NoChannel::Queued) => {
+                self.last.get_or_insert_with(|| RetryReason::Unserved(QUEUED_REASON.to_owned()));
+            }
             Step::NoChannel(NoChannel::Failed(reason)) if task.cluster.is_refused() => {
                 self.refusal = Some(denied(&reason));
             }

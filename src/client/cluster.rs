@@ -99,9 +99,14 @@ pub(super) type Channel = (RpcClient, Option<Arc<Connection>>, u64);
 pub(super) enum NoChannel {
     /// Too little time remains before the deadline to reconnect.
     NoTime,
+    /// The deadline passed while another request was connecting.
+    Queued,
     /// Connecting failed with this message.
     Failed(String),
 }
+
+/// The message for [`NoChannel::Queued`].
+pub(super) const QUEUED_REASON: &str = "timed out waiting for another request to connect";
 
 /// A set of nodes that is used like a single server.
 pub struct Cluster<N> {
@@ -218,8 +223,7 @@ impl Link {
         let arrived = Instant::now();
         let Ok(mut dials) = tokio::time::timeout_at(deadline.into(), self.connecting.lock()).await
         else {
-            let reason = "timed out waiting for another request to connect".to_owned();
-            return Err(NoChannel::Failed(reason));
+            return Err(NoChannel::Queued);
         };
         if let Some(channel) = self.open() {
             return Ok(channel);
@@ -444,5 +448,37 @@ mod tests {
         }
         // The backoff allows nine dials in a second. A busy machine only lowers the number.
         assert!((1..=10).contains(&dials.load(Ordering::Relaxed)), "{dials:?}");
+    }
+
+    /// A node that refuses a dial with little time at once, and never responds to other dials.
+    struct RefusesOrHangs;
+
+    impl Opens for RefusesOrHangs {
+        async fn open(&self, limit: Duration) -> Result<Open, String> {
+            if limit > Duration::from_secs(10) {
+                tokio::time::sleep(limit).await;
+            }
+            Err("connection refused".to_owned())
+        }
+
+        fn name(&self) -> &str {
+            "node"
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_that_times_out_behind_another_reports_why_its_own_dial_failed() {
+        let cluster = Cluster::new(vec![RefusesOrHangs]);
+        let call = Request::ListLeases.into();
+        let hanging = async {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+            cluster.send(&call, Duration::from_secs(60)).await
+        };
+        let failure = tokio::select! {
+            biased;
+            result = cluster.send(&call, Duration::from_secs(2)) => result.unwrap_err(),
+            _ = hanging => panic!("the second request should still be dialling"),
+        };
+        assert!(failure.message.contains("connection refused"), "{}", failure.message);
     }
 }

@@ -1,7 +1,7 @@
 //! Runs text commands on the client's existing SSH connection. This is used for commands that have
 //! no RPC equivalent, such as `paxos status`.
 
-use super::cluster::{Cluster, NoChannel, Opens};
+use super::cluster::{Cluster, NoChannel, Opens, QUEUED_REASON};
 use super::endpoint::AskError;
 use paxos_ssh_interface::advice::rounded;
 use paxos_ssh_interface::transport::client::{ChannelError, Connection, ExecChannel};
@@ -40,6 +40,7 @@ impl<N: Opens> Cluster<N> {
             let (_client, connection, generation) = channel.map_err(|error| match error {
                 NoChannel::Failed(reason) if self.is_refused() => AskError::Denied(reason),
                 NoChannel::Failed(reason) => AskError::Unreachable(reason),
+                NoChannel::Queued => AskError::Unreachable(QUEUED_REASON.to_owned()),
                 NoChannel::NoTime => AskError::Unreachable("there was no time left".to_owned()),
             })?;
             let Some(connection) = connection else {

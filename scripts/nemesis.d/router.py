@@ -40,7 +40,8 @@ def add_tunnel(host: str) -> int:
 
 
 def route_through_tunnel(sender: str, receiver: str) -> None:
-    ip(f"-n {sender} route add {address(receiver)} dev far src {address(sender)}")
+    # Use Linux's default congestion control, so that a result does not depend on the machine's.
+    ip(f"-n {sender} route add {address(receiver)} dev far src {address(sender)} congctl cubic")
 
 
 def forward_packets(devices: dict[str, int], arrival_time: ArrivalTime) -> None:

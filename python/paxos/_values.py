@@ -180,7 +180,7 @@ def with_base64(value: Any) -> Any:
     for name, one in value.items():
         if isinstance(one, str):
             prepared[name] = one
-        elif isinstance(one, bytes):
+        elif isinstance(one, (bytes, bytearray)):
             prepared[f"{name}_base64"] = binascii.b2a_base64(one, newline=False).decode()
         else:
             prepared[name] = with_base64(one)

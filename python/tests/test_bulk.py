@@ -180,6 +180,12 @@ def test_a_value_above_the_limit_gets_no_hint_about_line_endings(
     assert "line endings" not in str(caught.value)
 
 
+@pytest.mark.parametrize("value", [b"ab", b"a\nb"])
+def test_a_bytearray_is_stored_like_bytes(either, key, value):
+    either.put(key, bytearray(value))
+    assert either.get(key).value == value
+
+
 def list_response(values: list[str]) -> bytes:
     items = [{"key": "k", "value": value, "revision": 1} for value in values]
     response = {"id": "1", "ok": True, "revision": 1, "items": items, "more": False}

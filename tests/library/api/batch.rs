@@ -108,6 +108,14 @@ async fn carriage_returns_without_line_feeds_are_rejected_with_a_hint() {
 }
 
 #[tokio::test]
+async fn a_carriage_return_in_a_value_does_not_change_the_hint_for_a_long_key() {
+    let input = format!("put {} 'a\rb'\n", "k".repeat(5_000));
+    let output = run_with_input(&FakeNode::new(), "paxos batch", input.as_bytes()).await;
+    let hint = output.json_lines()[0]["error"]["hint"].as_str().unwrap().to_owned();
+    assert!(hint.contains("use a shorter key"), "{hint}");
+}
+
+#[tokio::test]
 async fn no_prefix_of_a_removal_is_run_without_its_line_end() {
     for removal in [
         "delete jobs/17 --if-revision 9",

@@ -94,10 +94,7 @@ fn check_input(line: &InputLine, request: &Result<ParsedCommand, Failure>) -> Re
         return Err(Failure::usage(message, hint));
     }
     match request {
-        // A carriage return inside the line suggests a file with CR-only line endings. Assume that
-        // only if the request is invalid, because a quoted value may also contain a carriage
-        // return.
-        Err(failure) if line.bytes.trim_ascii().contains(&b'\r') => {
+        Err(failure) if has_carriage_returns_as_line_ends(line, failure) => {
             let hint = "save the file with Unix or Windows line endings";
             Err(Failure::new(failure.code, failure.message.clone(), hint))
         }
@@ -109,6 +106,12 @@ fn check_input(line: &InputLine, request: &Result<ParsedCommand, Failure>) -> Re
         )),
         _ => Ok(()),
     }
+}
+
+/// Returns whether a failed line seems to be a whole file with CR-only line endings. A quoted value
+/// may also contain a carriage return, so the line must be malformed or too long as well.
+fn has_carriage_returns_as_line_ends(line: &InputLine, failure: &Failure) -> bool {
+    (failure.code == Code::Usage || line.is_truncated) && line.bytes.trim_ascii().contains(&b'\r')
 }
 
 /// Returns whether a command may remove keys, leases, history or a member.

@@ -347,10 +347,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             Event::Write(write) => self.on_write(write, now),
             Event::Request(request) => self.on_request(request, now),
             Event::View(reply) => reply(Ok(self.views().load_full())),
-            Event::Read(read) => {
-                node.client_reads += 1;
-                proposals.requests.push_read(read);
-            }
+            Event::Read(read) => proposals.requests.push_read(read),
             Event::Lookup(lookup) => self.upstream.look_up(lookup),
             Event::Leave(token) => self.upstream.release(token, network),
             Event::StoreCall(from, call) => self.on_store_call(from, call, now),
@@ -373,7 +370,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             }
             Event::SnapshotMessage(from, message) => {
                 network.peers.alive(from, now);
-                self.snapshots.on_message(from, message, node, network);
+                self.snapshots.on_message(from, message, &proposals.requests, node, network);
             }
             Event::Snapshot(SnapshotEvent::Loaded(loaded)) => self.install(*loaded),
             Event::Snapshot(event) => self.snapshots.on_event(event, node, network),
@@ -550,7 +547,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         self.admission.tick(self.log.has_space(), &self.node, &mut self.network);
         let Driver { autopilot, members, node, network, recorder, .. } = self;
         autopilot.tick(members, node, network, recorder);
-        self.snapshots.tick(&self.log, &mut self.node, &mut self.network);
+        self.snapshots.tick(&self.log, &self.proposals.requests, &mut self.node, &mut self.network);
         let retry = self.network.election_timeout() * RETRY_ELECTIONS;
         self.proposals.resubmit(retry, &backlogged, &mut self.node);
     }

@@ -183,6 +183,8 @@ pub(crate) struct Requests {
     new_reads: Vec<Read>,
     read_groups: BTreeMap<u64, WaitingReads>,
     reads: usize,
+    /// The number of reads that have been queued since the node started.
+    pub(crate) reads_total: u64,
     /// Statistics for choosing the best leader. The site survey takes and resets them.
     pub(crate) arrived: RequestStats,
     pub(crate) latencies: Latencies,
@@ -359,6 +361,7 @@ impl Requests {
             return;
         }
         self.reads += 1;
+        self.reads_total += 1;
         self.arrived.reads += 1;
         self.new_reads.push(read);
     }

@@ -31,6 +31,7 @@ use crate::disk::{Log, LogDamage};
 use crate::formats::peer::envelope::PeerMessage;
 use crate::formats::peer::snapshot_call::SnapshotMessage;
 use crate::formats::peer::store_claim::StoreClaim;
+use crate::node::requests::waiting::Requests;
 use crate::node::state::acceptor_log::AcceptorLog;
 use crate::node::state::applied::drop_in_background;
 use crate::node::state::network::Network;
@@ -178,6 +179,7 @@ impl NodeSnapshots {
     pub(crate) fn tick(
         &mut self,
         log: &AcceptorLog<impl Log>,
+        requests: &Requests,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -190,7 +192,7 @@ impl NodeSnapshots {
         self.end_old_views(node);
         self.comparison.tick(log.durable_slot(), &self.own, &mut *self.disk, node, network);
         self.repair_log(log.damage(), node);
-        self.readers.serve(&mut *self.disk, now, node.client_work());
+        self.readers.serve(&mut *self.disk, now, client_work(node, requests));
         self.disk.logged(node.applied.since_snapshot());
         // The disk is full, so truncate without waiting for the other stores' digests.
         if !log.has_space() {
@@ -282,6 +284,7 @@ impl NodeSnapshots {
         &mut self,
         from: NodeId,
         message: SnapshotMessage,
+        requests: &Requests,
         node: &mut Node<impl World>,
         network: &mut Network<impl Peers>,
     ) {
@@ -300,7 +303,7 @@ impl NodeSnapshots {
                 let slot =
                     if slot.is_none() && is_withheld { self.held().confirmed() } else { slot };
                 self.readers.enqueue(PieceWanted { to: from, slot, offset }, takes_part);
-                self.readers.serve(&mut *self.disk, node.now(), node.client_work());
+                self.readers.serve(&mut *self.disk, node.now(), client_work(node, requests));
             }
             SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes } => {
                 if crc32c::crc32c(&bytes) != checksum {
@@ -527,4 +530,10 @@ impl NodeSnapshots {
         }
         true
     }
+}
+
+/// Returns a counter that grows while clients write to the cluster, or while this node serves
+/// linearizable reads.
+fn client_work(node: &Node<impl World>, requests: &Requests) -> u64 {
+    node.applied.slot().0 + requests.reads_total
 }

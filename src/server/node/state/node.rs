@@ -67,8 +67,6 @@ pub(crate) struct Node<W> {
     /// The local time at which this node last applied an entry that it had timestamped as leader.
     /// Reset to `None` when it applies an entry from another ballot.
     stamped: Option<Duration>,
-    /// The number of linearizable reads that clients have sent to this node.
-    pub(crate) client_reads: u64,
 }
 
 impl<W: World> Node<W> {
@@ -116,7 +114,6 @@ impl<W: World> Node<W> {
             history,
             flushed,
             stamped: None,
-            client_reads: 0,
         })
     }
 
@@ -269,12 +266,6 @@ impl<W: World> Node<W> {
         if let Some((replica, effects)) = self.protocol() {
             replica.propose(Token(token), command, effects);
         }
-    }
-
-    /// Returns a counter that grows while clients write to the cluster, or send linearizable reads
-    /// to this node.
-    pub(crate) fn client_work(&self) -> u64 {
-        self.applied.slot().0 + self.client_reads
     }
 
     /// Requests a read index from the leader: the slot that must be applied before the reads with

@@ -10,6 +10,7 @@ use paxos_ssh_core::paxos::message::Statement;
 use paxos_ssh_server::disk::snapshots::{PieceWanted, SnapshotEvent, SnapshotPiece};
 use paxos_ssh_server::formats::peer::envelope::PeerMessage;
 use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
+use paxos_ssh_server::formats::peer::store_call::{Query, StoreCall};
 use paxos_ssh_server::node::state::events::{Event, Read};
 use paxos_ssh_server::node::state::world::{TICK, World};
 use std::time::Duration;
@@ -103,6 +104,19 @@ fn a_snapshot_is_sent_slowly_only_while_clients_write_or_read() {
         node.handle(Event::Read(Read { deadline, reply: Box::new(drop) }));
     });
     assert!((30..=36).contains(&with_reads), "{with_reads} chunks beside reads");
+
+    // A node without a store forwards its clients' reads.
+    let with_forwarded_reads = chunks_per_second(PEER, |node, _| {
+        let call = StoreCall::Read {
+            token: node.clock.now().as_millis() as u64,
+            page: 0,
+            linearizable: true,
+            patience: MINUTE,
+            query: Query::Get { key: Bytes::from_static(b"key") },
+        };
+        node.handle(Event::StoreCall(WITNESS, call));
+    });
+    assert!((30..=36).contains(&with_forwarded_reads), "{with_forwarded_reads} chunks");
 }
 
 /// Hundreds of such members may ask at once, and the chunks for all of them would fill the memory.

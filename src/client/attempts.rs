@@ -402,6 +402,9 @@ impl Results {
                 }
             }
             Step::NoChannel(NoChannel::NoTime) => {}
+            Step::NoChannel(NoChannel::Queued) if task.cluster.is_refused() => {
+                self.refusal = Some(denied(QUEUED_REASON));
+            }
             // Keep the reason of an earlier attempt, which says what is wrong with the nodes.
             Step::NoChannel(NoChannel::Queued) => {
                 self.last.get_or_insert_with(|| RetryReason::Unserved(QUEUED_REASON.to_owned()));
@@ -442,7 +445,8 @@ impl Results {
         None
     }
 
-    /// Like `handle_result`, for an error that the node returned.
+    /// Returns an error from the node if it is definite. Otherwise, records it, and fails over if
+    /// another node may do better.
     fn handle_failure<N: Opens>(
         &mut self,
         task: &Task<'_, N>,

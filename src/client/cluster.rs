@@ -481,4 +481,33 @@ mod tests {
         };
         assert!(failure.message.contains("connection refused"), "{}", failure.message);
     }
+
+    /// A node that has rejected the key before, and responds to no further dial.
+    struct HasRejectedKey;
+
+    impl Opens for HasRejectedKey {
+        async fn open(&self, _limit: Duration) -> Result<Open, String> {
+            std::future::pending().await
+        }
+
+        fn name(&self) -> &str {
+            "node"
+        }
+
+        fn refused_key(&self) -> bool {
+            true
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_that_times_out_behind_another_reports_a_rejected_key() {
+        let cluster = Cluster::new(vec![HasRejectedKey]);
+        let call = Request::ListLeases.into();
+        let failure = tokio::select! {
+            biased;
+            _ = cluster.send(&call, Duration::from_secs(60)) => panic!("it should be dialling"),
+            result = cluster.send(&call, Duration::from_millis(100)) => result.unwrap_err(),
+        };
+        assert_eq!(failure.code, Code::Denied, "{}", failure.message);
+    }
 }

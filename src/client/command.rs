@@ -40,6 +40,9 @@ impl<N: Opens> Cluster<N> {
             let (_client, connection, generation) = channel.map_err(|error| match error {
                 NoChannel::Failed(reason) if self.is_refused() => AskError::Denied(reason),
                 NoChannel::Failed(reason) => AskError::Unreachable(reason),
+                NoChannel::Queued if self.is_refused() => {
+                    AskError::Denied(QUEUED_REASON.to_owned())
+                }
                 NoChannel::Queued => AskError::Unreachable(QUEUED_REASON.to_owned()),
                 NoChannel::NoTime => AskError::Unreachable("there was no time left".to_owned()),
             })?;

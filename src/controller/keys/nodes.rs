@@ -185,9 +185,9 @@ impl ClusterKeys {
         Ok(files)
     }
 
-    /// Like [`ClusterKeys::credentials`], for a host that has the files `found`. Each operator may
-    /// have a separate copy of the keys directory. If another operator has installed better
-    /// certificates on the host (see `best_certificates`), those are kept.
+    /// Returns the files to install on a node whose host already has the files `found`. Each
+    /// operator may have a separate copy of the keys directory. If another operator has installed
+    /// better certificates on the host (see `best_certificates`), those are kept.
     pub(crate) fn credentials_for(
         &self,
         name: &str,

@@ -197,7 +197,7 @@ fn current_permissions(
     let grant_of = |certificate: &Certificate| PersonGrant::of(certificate, &sidecar.paths.cluster);
     let Some(ours) = grant_of(local) else { return Ok(None) };
     // Ignore the host's certificate if it is revoked, or if the host still has what this keys
-    // directory delivered, which means that nobody else has changed the permissions.
+    // directory delivered, which means that no other operator has changed the permissions.
     let on_host = certificate_in(installed)
         .filter(|it| !is_as_delivered(sidecar, installed) && !is_revoked(keys, it));
     let Some((theirs, on_host)) = on_host.as_ref().and_then(grant_of).zip(on_host) else {
@@ -383,7 +383,7 @@ fn files_to_deliver(
 ) -> Result<Files, Failure> {
     let keys = issuer.keys();
     let mut files = sidecar.key_files(keys)?;
-    // If nobody else has changed the host's files, there are no permissions to reconcile.
+    // If no other operator has changed the host's files, there are no permissions to reconcile.
     if is_as_delivered(sidecar, installed) {
         return Ok(files);
     }

@@ -120,7 +120,7 @@ impl PodHost {
             let hint = format!("see why: {}", self.pod.to_command("describe pod"));
             HostError::new(paths, what, reason, hint)
         };
-        // The latest observation, for the error message.
+        // What the last poll found. The error message shows it if the wait times out.
         let mut last = String::new();
         // The time since which the container has been reachable without a new node.
         let mut unchanged_since = None;

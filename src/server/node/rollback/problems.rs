@@ -1,4 +1,5 @@
-//! The messages about a possible rollback of a log, for the status, log lines and errors.
+//! Builds the messages that report a possible rollback of a log. They appear in the status, in log
+//! lines and in errors.
 //!
 //! They cover two situations: this node's acceptor waits to check its log with its peers before it
 //! votes, or two nodes have different *histories* (chosen entries).

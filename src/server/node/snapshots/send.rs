@@ -35,9 +35,9 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const CHUNK_INTERVAL: Duration =
     Duration::from_nanos(CHUNK_BYTES * 1_000_000_000 / SNAPSHOT_BYTES_PER_SECOND);
 
-/// The capacity of each queue of chunk requests. Serving a full queue takes up to two seconds, and
-/// the capacity is enough for several peers. Further requests are dropped, and the peer then tries
-/// another node.
+/// The capacity of each queue of chunk requests. It is enough for several peers, and a full queue
+/// is served within two seconds. Further requests are dropped, and the peer then tries another
+/// node.
 const CHUNKS_WAITING_MAX: usize = 64;
 
 /// How long the log entries after a snapshot are kept for a peer, measured from the last chunk sent

@@ -49,9 +49,9 @@ fn refusal(failure: Failure) -> Status {
     }
 }
 
-/// Like `refusal`, for a request to join a queue. If the outcome is unknown, the client's key may
-/// still be in the queue. etcd has no error for that case, so the status carries the failure's own
-/// message and hint.
+/// Converts the failure of a request to join a queue into a status. If the outcome is unknown, the
+/// client's key may still be in the queue. etcd has no error for that case, so the status carries
+/// the failure's own message and hint.
 fn refusal_of_wait(failure: Failure) -> Status {
     if failure.code != Code::UnknownOutcome {
         return refusal(failure);

@@ -66,6 +66,11 @@ def with_built_programs(*command: str) -> list[str]:
     return ["env", f"PAXOS={folder}/paxos", f"PAXOS_CTL={folder}/paxos-ctl", *command]
 
 
+def build_old_release(commit: str) -> str:
+    """Returns the path of that release's program, which is both `paxos` and `paxos-ctl`."""
+    return subprocess.check_output(["scripts/build-old-release", commit], text=True).strip()
+
+
 class Part:
     """The base class of the checks. `goal` is the total number of units that the runs must cover.
 
@@ -479,8 +484,7 @@ class WithOldRelease(Part):
 
     def prepare(self) -> None:
         super().prepare()
-        builds = [["scripts/build-old-release", release] for release in RELEASES]
-        self.old_programs = [subprocess.check_output(build, text=True).strip() for build in builds]
+        self.old_programs = [build_old_release(release) for release in RELEASES]
 
     def command(self, run: Run) -> list[str]:
         return with_built_programs(f"scripts/{self.name}", self.old_programs[run.offset])
@@ -524,16 +528,15 @@ PLAIN_CHECKS = {
     "monitoring": ["alerts", "outage"],
     "etcd-clients": ["all"],
     "etcd-move": [""],
-    "kubernetes": ["all"],
 }
 
 
 class PlainCheck(CommandList):
-    """Runs one script of PLAIN_CHECKS."""
+    """Runs a script once for each list of arguments in `runs`."""
 
-    def __init__(self, options: Namespace, script: str) -> None:
+    def __init__(self, options: Namespace, script: str, runs: list[str]) -> None:
         self.name, self.title = script.split(".")[0], f"`scripts/{script}`"
-        self.command_lines = [f"{script} {arguments}".strip() for arguments in PLAIN_CHECKS[script]]
+        self.command_lines = [f"{script} {arguments}".strip() for arguments in runs]
         # These two scripts pass on the exit status of `paxos`, where 69 means no quorum.
         self.may_skip = script not in ("history-load", "verify-roles")
         super().__init__(options, first_seed=0, goal=len(self.command_lines))
@@ -541,6 +544,21 @@ class PlainCheck(CommandList):
     def command(self, run: Run) -> list[str]:
         script, *arguments = super().command(run)
         return with_built_programs(f"scripts/{script}", *arguments)
+
+
+class Kubernetes(PlainCheck):
+    """Runs all stages, including the upgrade, which the script skips without an old release."""
+
+    def __init__(self, options: Namespace) -> None:
+        super().__init__(options, "kubernetes", ["all"])
+
+    def prepare(self) -> None:
+        super().prepare()
+        self.old_program = os.path.abspath(build_old_release(RELEASES[-1]))
+
+    def command(self, run: Run) -> list[str]:
+        return ["env", f"OLD_COMMIT={RELEASES[-1]}", f"OLD_PAXOS={self.old_program}",
+                f"OLD_PAXOS_CTL={self.old_program}", *super().command(run)]
 
 
 def all_parts(options: Namespace, first_seed: int) -> list[Part]:
@@ -555,4 +573,5 @@ def all_parts(options: Namespace, first_seed: int) -> list[Part]:
         Upgrade: len(RELEASES), MixedPrograms: len(RELEASES), MixedControllers: len(RELEASES),
     }
     return [*(part(options, first_seed, goal) for part, goal in goals.items()),
-            *(PlainCheck(options, script) for script in PLAIN_CHECKS)]
+            *(PlainCheck(options, script, runs) for script, runs in PLAIN_CHECKS.items()),
+            Kubernetes(options)]

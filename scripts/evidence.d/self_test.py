@@ -28,9 +28,9 @@ PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-diff
             "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
             "scripts/etcd-tests", "scripts/operations", "scripts/instructions", ".ci/run",
             "target/cargo", "target/sim/planted/paxos-sim",
-            *(f"scripts/{script}" for script in PLAIN_CHECKS)]
-# The table has 16 rows besides the plain checks.
-ROWS = 16 + len(PLAIN_CHECKS)
+            "scripts/kubernetes", *(f"scripts/{script}" for script in PLAIN_CHECKS)]
+# The table has 17 rows besides the plain checks.
+ROWS = 17 + len(PLAIN_CHECKS)
 
 
 class EvidenceTest(unittest.TestCase):

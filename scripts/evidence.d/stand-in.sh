@@ -29,6 +29,7 @@ sim*)
 upgrade*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "all held: 40 writes, 0 raises" ;;
 mixed-programs*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 12 combinations" ;;
 mixed-controllers*) [[ -x $1 && -n $PAXOS_CTL ]] && echo "passed: 7 deployments resumed" ;;
+kubernetes*) [[ -x $OLD_PAXOS && -x $OLD_PAXOS_CTL ]] ;;
 cargo*) echo "learning: 600 states, 900 transitions, 9 moves deep, of 7 states of nodes" ;;
 soak*)
     printf '%s\n' "faults: 5; hedges: 0 for 11 writes" \

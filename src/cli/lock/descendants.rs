@@ -23,6 +23,9 @@ const KILLED_WAIT: Duration = Duration::from_secs(1);
 /// The polling interval for processes that still exist after `KILLED_WAIT`.
 const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The maximum number of walks over the process tree in one call of [`kill_own_descendants`].
+const WALKS_MAX: usize = 100;
+
 /// The maximum number of processes listed in a message, to keep it readable.
 const LISTED_MAX: usize = 10;
 
@@ -52,6 +55,33 @@ pub(super) fn adopt_orphans() -> bool {
     return rustix::process::set_child_subreaper(Some(rustix::process::getpid())).is_ok();
     #[cfg(not(target_os = "linux"))]
     false
+}
+
+/// Sends SIGKILL to every descendant of this process, parents first.
+///
+/// A process that keeps forking and exiting can evade [`Descendants::stop`], because on a busy
+/// machine the process table is out of date by the time it has been read. This function instead
+/// kills each process as soon as it is found. A killed process cannot fork, so its list of children
+/// is then complete. The walk is repeated to find the orphans that were adopted in the meantime.
+pub(super) fn kill_own_descendants() {
+    let Some(current) = Process::current() else { return };
+    let namespace = Namespace::current();
+    let mut killed = BTreeSet::new();
+    for _walk in 0..WALKS_MAX {
+        let killed_before = killed.len();
+        let mut pending = current.children();
+        while let Some(process) = pending.pop() {
+            if killed.insert(process.birth) {
+                if let Some(pid) = namespace.pid_of(&process) {
+                    let _may_be_gone = kill_process(pid, Signal::KILL);
+                }
+                pending.extend(process.children());
+            }
+        }
+        if killed.len() == killed_before {
+            return;
+        }
+    }
 }
 
 /// Returns whether processes that were to be killed at `deadline` should be gone by now.

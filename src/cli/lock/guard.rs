@@ -252,6 +252,9 @@ impl GuardState {
                 Stage::Running => Duration::MAX,
                 Stage::Lingering(_) => POLL_INTERVAL,
                 Stage::Stopping(scope) => {
+                    if is_due && scope == Scope::All {
+                        descendants::kill_own_descendants();
+                    }
                     self.descendants.stop(scope, orders.deadline);
                     self.report_survivors(orders.deadline);
                     descendants::stop_interval(orders.deadline)

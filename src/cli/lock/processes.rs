@@ -28,13 +28,30 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn current() -> Option<Process> {
-        Process::parse(&fs::read("/proc/self/stat").ok()?)
+        Process::read("self")
     }
 
     pub(super) fn all() -> Vec<Process> {
         let folders = fs::read_dir("/proc").into_iter().flatten().flatten();
         let numbered = folders.filter(|it| it.file_name().as_encoded_bytes()[0].is_ascii_digit());
         numbered.filter_map(|it| Process::parse(&fs::read(it.path().join("stat")).ok()?)).collect()
+    }
+
+    /// Returns this process's children, without reading the whole table. The result is empty if the
+    /// kernel was built without `CONFIG_PROC_CHILDREN`.
+    pub(super) fn children(&self) -> Vec<Process> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.birth.pid));
+        let mut children = Vec::new();
+        for thread in threads.into_iter().flatten().flatten() {
+            let pids = fs::read_to_string(thread.path().join("children")).unwrap_or_default();
+            children.extend(pids.split_whitespace().filter_map(Process::read));
+        }
+        children
+    }
+
+    /// Reads the process whose folder in `/proc` has this name.
+    fn read(folder: &str) -> Option<Process> {
+        Process::parse(&fs::read(format!("/proc/{folder}/stat")).ok()?)
     }
 
     /// Parses a `stat` file. The process's name in it may contain any byte.

@@ -16,8 +16,11 @@ step='trap "" TERM; echo begun; while [ -e $0 ]; do sleep 0.1; done'
 timeout 600 sh -c "$step" "$1" &
 setsid sh -c "$step" "$1" &
 (setsid sh -c "$step" "$1" &)
-# Each process starts its successor in a new session, and exits.
-hop='trap "" TERM; [ -e $1 ] || exit; sleep 0.02; setsid sh -c "$0" "$0" "$1" &'
+# Each process starts its successor in a new session, and exits. If $1.fast exists, it does so in
+# less time than it takes to read the process table.
+hop='trap "" TERM; [ -e $1 ] || exit
+    [ -e $1.fast ] || sleep 0.02
+    setsid sh -c "$0" "$0" "$1" &'
 sh -c "$hop" "$hop" "$1"
 echo $PPID >"$1.guard"; echo begun
 wait
@@ -54,7 +57,10 @@ fn check_all_descendants_stop(cluster: &Cluster, event: Event, verb: &str) {
     match event {
         Event::Terminated => holder.signal(Signal::TERM),
         Event::Killed => holder.signal(Signal::KILL),
-        Event::Paused => holder.signal(Signal::STOP),
+        Event::Paused => {
+            holder.signal(Signal::STOP);
+            fs::write(cluster.path(&format!("{name}.fast")), "").unwrap();
+        }
         _ => _ = sh(cluster, &format!("kill -9 $(cat {name}.guard)")).expect(0),
     }
     assert_eq!(next.wait_for_exit(), Some(0), "{event:?}: a descendant has outlived the lock");

@@ -23,7 +23,7 @@ const KILLED_WAIT: Duration = Duration::from_secs(1);
 /// The polling interval for processes that still exist after `KILLED_WAIT`.
 const SURVIVOR_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The maximum number of walks over the process tree in one call of [`kill_own_descendants`].
+/// The maximum number of walks over the process tree in one call of [`suspend_own_descendants`].
 const WALKS_MAX: usize = 100;
 
 /// The maximum number of processes listed in a message, to keep it readable.
@@ -57,31 +57,45 @@ pub(super) fn adopt_orphans() -> bool {
     false
 }
 
-/// Sends SIGKILL to every descendant of this process, parents first.
+/// Kills every descendant of this process.
 ///
 /// A process that keeps forking and exiting can evade [`Descendants::stop`], because on a busy
-/// machine the process table is out of date by the time it has been read. This function instead
-/// kills each process as soon as it is found. A killed process cannot fork, so its list of children
-/// is then complete. The walk is repeated to find the orphans that were adopted in the meantime.
+/// machine the process table is out of date by the time it has been read. This function therefore
+/// does not use the table. It suspends all descendants before it kills any, so that none of them
+/// takes the death of another for the end of its input.
 pub(super) fn kill_own_descendants() {
-    let Some(current) = Process::current() else { return };
+    for pid in suspend_own_descendants() {
+        let _may_be_gone = kill_process(pid, Signal::KILL);
+    }
+}
+
+/// Suspends each descendant as soon as it is found, parents first, and returns their PIDs. A
+/// suspended process cannot fork, so its list of children is complete. The walk is repeated to find
+/// the orphans that this process has adopted in the meantime.
+fn suspend_own_descendants() -> Vec<Pid> {
+    let Some(current) = Process::current() else { return Vec::new() };
     let namespace = Namespace::current();
-    let mut killed = BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    let mut suspended = Vec::new();
     for _walk in 0..WALKS_MAX {
-        let killed_before = killed.len();
+        let seen_before = seen.len();
         let mut pending = current.children();
         while let Some(process) = pending.pop() {
-            if killed.insert(process.birth) {
-                if let Some(pid) = namespace.pid_of(&process) {
-                    let _may_be_gone = kill_process(pid, Signal::KILL);
-                }
-                pending.extend(process.children());
+            if !seen.insert(process.birth) {
+                continue;
             }
+            if let Some(pid) = namespace.pid_of(&process)
+                && kill_process(pid, Signal::STOP).is_ok()
+            {
+                suspended.push(pid);
+            }
+            pending.extend(process.children());
         }
-        if killed.len() == killed_before {
-            return;
+        if seen.len() == seen_before {
+            break;
         }
     }
+    suspended
 }
 
 /// Returns whether processes that were to be killed at `deadline` should be gone by now.

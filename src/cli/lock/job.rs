@@ -25,9 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The lease's [stop time](HeldLease::stop_time) is divided by this number to get how long before
-/// the lease's expiry SIGKILL is sent. On a busy machine, the guard may have to wait for a CPU.
-const KILL_TIME_DIVISOR: u32 = 3;
+/// SIGKILL is sent this long before the lease can expire, to give the kernel time to deliver it.
+const KILL_TIME: Duration = Duration::from_millis(100);
 
 /// How long the command's descendants may keep running after the command exits. For example,
 /// in `tee >(gzip)`, `gzip` is still writing when `tee` exits.
@@ -133,8 +132,7 @@ impl Job {
     }
 
     fn orders(&self, stage: Stage) -> Orders {
-        let kill_time = self.lease.stop_time() / KILL_TIME_DIVISOR;
-        let deadline = Moment(self.lease.expires_at().0.map(|time| time.saturating_sub(kill_time)));
+        let deadline = Moment(self.lease.expires_at().0.map(|time| time.saturating_sub(KILL_TIME)));
         Orders { stage, deadline, grace: self.lease.stop_time() }
     }
 

@@ -16,12 +16,12 @@ step='trap "" TERM; echo begun; while [ -e $0 ]; do sleep 0.1; done'
 timeout 600 sh -c "$step" "$1" &
 setsid sh -c "$step" "$1" &
 (setsid sh -c "$step" "$1" &)
-# Each process starts its successor in a new session, and exits. If $1.fast exists, it does so in
-# less time than it takes to read the process table.
+# In each of $2 chains, a process starts its successor in a new session, and exits. If $1.fast
+# exists, it does so in less time than it takes to read the process table.
 hop='trap "" TERM; [ -e $1 ] || exit
     [ -e $1.fast ] || sleep 0.02
     setsid sh -c "$0" "$0" "$1" &'
-sh -c "$hop" "$hop" "$1"
+for chain in $(seq "$2"); do sh -c "$hop" "$hop" "$1"; done
 echo $PPID >"$1.guard"; echo begun
 wait
 "#;
@@ -39,7 +39,9 @@ enum Event {
 fn check_all_descendants_stop(cluster: &Cluster, event: Event, verb: &str) {
     let name = format!("{event:?}");
     let value = if verb == "elect" { "me" } else { "" };
-    let line = format!("paxos {verb} {name} {value} --ttl 6s -- sh job {name}");
+    // A paused holder does not renew its lease, so its guard has little time to catch the chains.
+    let chains = if let Event::Paused = event { 6 } else { 1 };
+    let line = format!("paxos {verb} {name} {value} --ttl 6s -- sh job {name} {chains}");
     let mut holder = Background::sh(cluster, &line);
     for _process in 0..4 {
         assert_eq!(holder.next_line(), "begun");

@@ -84,6 +84,14 @@ impl<V: Value> Replica<V> {
                 if let Some(proposer) = &mut self.proposer {
                     proposer.on_accepted(from, ballot, (first, last));
                 }
+                // If the vote was ignored, the leader of its ballot can no longer learn these
+                // slots. It must not wait for a refusal, because the acceptors that promised the
+                // higher ballot may have lost their promises.
+                if let Some(highest) = self.learner.highest_voted((first, last))
+                    && highest > ballot
+                {
+                    self.on_promised_elsewhere(ballot, highest, Some(highest), effects)?;
+                }
             }
         }
         Ok(())

@@ -239,6 +239,12 @@ impl<V: Value> Learner<V> {
         }
     }
 
+    /// Returns the highest ballot with a vote in one of the unchosen slots `first..=last`.
+    pub(super) fn highest_voted(&self, (first, last): (Slot, Slot)) -> Option<Ballot> {
+        let tallies = self.tallies.rows_from(first).take_while(|(slot, _)| *slot <= last);
+        tallies.map(|(_, tally)| tally.ballot).max()
+    }
+
     /// Removes the votes of `acceptor` from all tallies.
     pub(super) fn discard_votes_of(&mut self, acceptor: NodeId) {
         for tally in self.tallies.values_mut() {

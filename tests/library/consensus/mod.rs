@@ -13,6 +13,7 @@ mod members;
 mod protocol;
 mod retried_requests;
 mod separate_roles;
+mod stray_vote;
 mod waiting;
 
 use crate::driver_fixture::all_roles;

@@ -64,14 +64,15 @@ pub(super) fn adopt_orphans() -> bool {
 /// does not use the table. It suspends all descendants before it kills any, so that none of them
 /// takes the death of another for the end of its input.
 pub(super) fn kill_own_descendants() {
-    for pid in suspend_own_descendants() {
+    // Kill children first, because the kernel resumes a process group that becomes orphaned.
+    for pid in suspend_own_descendants().into_iter().rev() {
         let _may_be_gone = kill_process(pid, Signal::KILL);
     }
 }
 
-/// Suspends each descendant as soon as it is found, parents first, and returns their PIDs. A
-/// suspended process cannot fork, so its list of children is complete. The walk is repeated to find
-/// the orphans that this process has adopted in the meantime.
+/// Suspends each descendant as soon as it is found, parents first, and returns their PIDs. The
+/// walk is repeated to find the orphans that this process has adopted in the meantime, and the
+/// children whose `fork` was in progress. A child that appears even later needs another call.
 fn suspend_own_descendants() -> Vec<Pid> {
     let Some(current) = Process::current() else { return Vec::new() };
     let namespace = Namespace::current();
@@ -81,10 +82,8 @@ fn suspend_own_descendants() -> Vec<Pid> {
         let seen_before = seen.len();
         let mut pending = current.children();
         while let Some(process) = pending.pop() {
-            if !seen.insert(process.birth) {
-                continue;
-            }
-            if let Some(pid) = namespace.pid_of(&process)
+            if seen.insert(process.birth)
+                && let Some(pid) = namespace.pid_of(&process)
                 && kill_process(pid, Signal::STOP).is_ok()
             {
                 suspended.push(pid);

@@ -181,8 +181,8 @@ def test_a_value_above_the_limit_gets_no_hint_about_line_endings(
 
 
 @pytest.mark.parametrize("value", [b"ab", b"a\nb"])
-def test_a_bytearray_is_stored_like_bytes(either, key, value):
-    either.put(key, bytearray(value))
+def test_a_bytearray_is_stored_like_bytes(either: paxos.Client, key: str, value: bytes) -> None:
+    either.put(key, bytearray(value))  # type: ignore[arg-type]
     assert either.get(key).value == value
 
 

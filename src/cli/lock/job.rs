@@ -132,7 +132,13 @@ impl Job {
     }
 
     fn orders(&self, stage: Stage) -> Orders {
-        let deadline = Moment(self.lease.expires_at().0.map(|time| time.saturating_sub(KILL_TIME)));
+        let margin = match stage {
+            Stage::Stopping(_) => KILL_TIME,
+            // This deadline passes only if `paxos` has failed to start the grace period. Waiting
+            // longer would not help the command, and on a busy machine the guard needs the time.
+            Stage::Running | Stage::Lingering(_) => self.lease.stop_time() / 2,
+        };
+        let deadline = Moment(self.lease.expires_at().0.map(|time| time.saturating_sub(margin)));
         Orders { stage, deadline, grace: self.lease.stop_time() }
     }
 
@@ -314,7 +320,7 @@ impl Job {
         if is_lost {
             self.scope = Scope::All;
         }
-        let deadline = self.orders(Stage::Running).stopping(self.scope).deadline;
+        let deadline = self.orders(Stage::Stopping(self.scope)).stopping(self.scope).deadline;
         // If this process was paused, the deadline may have passed long ago.
         let killed_at = Moment::now().plus(deadline.left());
         let mut is_first = true;

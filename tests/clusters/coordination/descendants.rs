@@ -77,7 +77,8 @@ fn check_all_descendants_stop(cluster: &Cluster, event: Event, verb: &str) {
 
 #[test]
 fn every_descendant_exits_before_the_next_holder_starts() {
-    let _permit = permit::ordinary();
+    // The fast chains keep all CPUs busy.
+    let _permit = permit::exclusive();
     let cluster = &one_node();
     fs::write(cluster.path("job"), JOB).unwrap();
     let events =

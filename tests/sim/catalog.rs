@@ -77,6 +77,7 @@ pub const SCENARIOS: &[Scenario] = named![
     members::amnesia::an_old_log_that_voted_meanwhile_is_fenced,
     members::changes::changes_of_members_meet_other_changes_leaders_and_reads,
     members::restores::a_copy_waits_for_the_witness_and_adopts_its_state,
+    members::restores::a_copy_waits_again_if_its_new_identity_is_lost,
     members::restores::a_rebooted_node_waits_for_a_witness_that_returns_soon,
     members::restores::a_missing_host_delays_a_boot_and_blocks_a_copy,
     members::restores::a_quorum_that_was_forming_cannot_complete_with_a_lost_vote,

@@ -176,6 +176,7 @@ impl Checks {
     }
 
     fn reset_volatile_state(&mut self, machine: Machine) {
+        self.promises.set_being_replaced(machine, false);
         self.agreement.on_start(machine);
         self.digests.on_start(machine);
     }
@@ -221,7 +222,7 @@ impl Checks {
                     self.agreement.check_installed_snapshot(machine, point.slot);
                     self.members.check_installed_snapshot(machine, point);
                 }
-                Record::Voter(_) => self.promises.on_new_generation(machine),
+                Record::Voter(_) => self.promises.set_being_replaced(machine, true),
                 Record::TruncationPoint(first) => {
                     self.copies.check_log_drop(machine, first.previous())
                 }

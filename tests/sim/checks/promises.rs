@@ -33,6 +33,16 @@ struct Acceptor {
     chosen: Slot,
     /// The votes reported so far by a promise that is being sent in several parts.
     reported_votes: BTreeMap<Slot, (Ballot, EntryDigest)>,
+    /// Whether the process has a new voter identity that is not durable yet. The other fields still
+    /// describe the old identity, to which the machine may return after a crash.
+    is_being_replaced: bool,
+}
+
+impl Acceptor {
+    /// Returns the promise that binds the running process.
+    fn binding_promise(&self) -> Ballot {
+        if self.is_being_replaced { Ballot::ZERO } else { self.durable.max(self.highest_sent) }
+    }
 }
 
 /// The promises and votes of all acceptors.
@@ -100,7 +110,14 @@ impl Promises {
         self.prepared_from.insert(ballot, first);
     }
 
-    /// Clears the machine's promises and votes when it takes on a new voter identity.
+    /// Records whether the machine's process has a new voter identity that is not durable yet.
+    pub fn set_being_replaced(&mut self, machine: Machine, is_being_replaced: bool) {
+        if let Some(acceptor) = self.acceptors.get_mut(&machine) {
+            acceptor.is_being_replaced = is_being_replaced;
+        }
+    }
+
+    /// Clears the machine's promises and votes when its new voter identity becomes durable.
     pub fn on_new_generation(&mut self, machine: Machine) {
         let chosen = self.acceptors.get(&machine).map_or(Slot(0), |acceptor| acceptor.chosen);
         self.acceptors.insert(machine, Acceptor { chosen, ..Acceptor::default() });
@@ -148,7 +165,7 @@ impl Promises {
     /// Checks that an appended vote is not below the acceptor's promise.
     pub fn check_appended_vote(&mut self, machine: Machine, ballot: Ballot) {
         let acceptor = self.acceptors.entry(machine).or_default();
-        let promised = acceptor.highest_sent.max(acceptor.durable);
+        let promised = acceptor.binding_promise();
         if ballot < promised {
             let message = format!("{machine} accepts under {ballot} though it promised {promised}");
             violated("promises", &message);
@@ -209,7 +226,7 @@ impl Promises {
     /// Checks that the promised ballot of a running acceptor has not decreased.
     pub fn check_reported_promise(&mut self, machine: Machine, promised: Ballot) {
         let Some(acceptor) = self.acceptors.get(&machine) else { return };
-        let highest = acceptor.durable.max(acceptor.highest_sent);
+        let highest = acceptor.binding_promise();
         if promised < highest {
             let message = format!("{machine} lowers its promise from {highest} to {promised}");
             violated("promises", &message);

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_core::paxos::record::Record;
 use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_server::formats::peer::member_call::MemberMessage;
 use paxos_ssh_server::node::state::events::Event;
 use std::time::Duration;
 
@@ -119,6 +120,23 @@ pub fn a_copy_waits(seed: u64, trace: &Trace) {
 
 pub fn a_copy_waits_for_the_witness_and_adopts_its_state(runner: &Runner) {
     runner.for_each_seed(SEEDS, a_copy_waits);
+}
+
+/// A waiting copy is told to become a new voter, which ends its wait. The power fails before the
+/// new identity is durable, so the node may restart as the old voter. It must then wait again.
+pub fn a_copy_waits_again_if_its_new_identity_is_lost(runner: &Runner) {
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let mut world = restore(seed, RollbackRisk::Copy, trace);
+        world.run_for(OBSERVATION);
+        world.deliver_event(RESTORED, Event::Members(LAGGARD, MemberMessage::BecomeVoter));
+        assert!(!is_waiting(&world, RESTORED), "a new voter has nothing to wait for");
+        stop(&mut world, RESTORED);
+        assert!(world.start(RESTORED));
+        assert!(!can_write(&mut world, LAGGARD), "[fence] an unchecked copy has voted");
+        assert!(world.start(WITNESS));
+        world.run_for(2 * OBSERVATION);
+        assert_has_write(&mut world, RESTORED);
+    });
 }
 
 pub fn a_rebooted_node_waits_for_a_witness_that_returns_soon(runner: &Runner) {

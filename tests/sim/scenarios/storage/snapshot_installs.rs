@@ -76,6 +76,8 @@ impl LaggardFixture {
         params.large_stores = seed % 2 == 1;
         let mut world = World::new(seed, params, trace);
         let leader = world.run_until_version_raised();
+        // A node that was late at startup may already have installed a snapshot.
+        world.stats.installed = 0;
         let laggard = (1..=3).map(NodeId).find(|id| *id != leader).expect("there are three nodes");
         LaggardFixture { world, leader, laggard }
     }

@@ -176,6 +176,12 @@ impl Promises {
     pub fn check_sent_pledge(&mut self, machine: Machine, pledge: &Pledge<Bytes>) {
         let (Pledge::Promise { ballot, .. } | Pledge::Accepted { ballot, .. }) = pledge;
         let acceptor = self.acceptors.entry(machine).or_default();
+        if acceptor.is_being_replaced {
+            violated(
+                "promises",
+                &format!("{machine} sends {ballot} before its identity is durable"),
+            );
+        }
         if *ballot > acceptor.durable {
             let message =
                 format!("{machine} sends {ballot}, but only {} is durable", acceptor.durable);

@@ -258,7 +258,7 @@ class Hunt(Simulator):
         return counted(len({run.bug for run in done}), "bug")
 
     def result(self, passed: list[Run]) -> str:
-        clauses = [f"{sum(bool(run.figures) for run in passed)} found"]
+        clauses = [f"{len({run.bug for run in passed if run.figures})} found"]
         missing = self.missing(passed)
         for seeds in sorted(set(missing.values()), reverse=True):
             count = list(missing.values()).count(seeds)

@@ -119,6 +119,12 @@ class EvidenceTest(unittest.TestCase):
         names = "".join(f", `hard{number}`" for number in range(1, 7))
         self.assertIn(f"|\n\nOrdinary histories missed: `hard`{names}.\n\n{END}", page)
 
+    def test_a_bug_that_two_runs_have_found_counts_once(self) -> None:
+        # The first run fails, the second finds the bug, and so does the retry of the first.
+        self.page_after("hunt", FAILED, when="025 --hunt hard",
+                        then="echo the program itself fails at seed 3")
+        self.assertIn("| 2 bugs | 2 found;", self.page_after("hunt --retry"))
+
     def test_each_release_is_built_once_from_its_own_sources(self) -> None:
         count = len(RELEASES)
         page = self.page_after("upgrade mixed-programs mixed-controllers")

@@ -30,17 +30,10 @@ pub const FRAME_VERSION: u8 = 1;
 
 /// The oldest and the newest supported version of the peer protocol. Both are sent in [`Hello`].
 ///
-/// Every release that speaks protocol 7 also supports cluster version 7 (the version of the
+/// Every release that speaks protocol 8 also supports cluster version 8 (the version of the
 /// replicated data formats). A node may therefore raise the cluster to that version without asking
 /// its peers.
-pub const PROTOCOL_VERSIONS: (u16, u16) = (7, TIME_PROTOCOL);
-
-/// The first protocol version in which a node without a log can ask for the replicated time.
-pub const TIME_PROTOCOL: u16 = 8;
-
-/// The first protocol version in which nodes compare their chosen entries, and report their state
-/// to an acceptor whose log may have been rolled back.
-pub const HISTORIES_PROTOCOL: u16 = 8;
+pub const PROTOCOL_VERSIONS: (u16, u16) = (8, 8);
 
 /// The size of a frame's header.
 pub const HEADER_BYTES: usize = 4 + VERSION_AND_KIND_BYTES;

@@ -112,7 +112,7 @@ fn hello(node: u64, protocol: (u16, u16), cluster: &str) -> Vec<u8> {
 async fn a_malformed_frame_closes_only_its_link() {
     let pki = TestPki::new();
     let (node1, node2) = start_linked_pair(&pki, Settings::default()).await;
-    let valid_hello = hello(1, (7, 7), "");
+    let valid_hello = hello(1, (8, 8), "");
     let after_hello = |bytes: &[u8]| [&valid_hello[..], bytes].concat();
     // Each case has a name, the bytes to send, and a part of the expected error. A frame consists
     // of a 4-byte length, a format version, a kind (1 is `Hello`, 2 is `Message`), and a body.
@@ -124,10 +124,10 @@ async fn a_malformed_frame_closes_only_its_link() {
         ("second hello", after_hello(&valid_hello), "unexpected Hello frame"),
         ("no hello", vec![0, 0, 0, 3, 1, 2, 0], "unexpected Message frame"),
         ("broken hello", vec![0, 0, 0, 3, 1, 1, 0], "cannot decode a hello message"),
-        ("another id", hello(2, (7, 7), ""), "claims to be n2"),
-        ("another cluster", hello(1, (7, 7), "feed"), "belongs to the cluster feed"),
+        ("another id", hello(2, (8, 8), ""), "claims to be n2"),
+        ("another cluster", hello(1, (8, 8), "feed"), "belongs to the cluster feed"),
         ("a newer protocol", hello(1, (97, 99), ""), "peer protocols 97 to 99"),
-        ("an older protocol", hello(1, (1, 6), ""), "to release 0.6.0 first"),
+        ("an older protocol", hello(1, (1, 7), ""), "to release 0.7.0 first"),
         ("noise", b"\x00\x00\x01GET / HTTP/1.1\r\n".to_vec(), "format version"),
     ];
     for (n, (name, bytes, expected)) in cases.into_iter().enumerate() {

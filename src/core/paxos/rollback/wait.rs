@@ -70,8 +70,6 @@ pub(in crate::paxos) struct Wait<V> {
     /// round of requests.
     seal: Option<Ballot>,
     reports: BTreeMap<NodeId, Reported>,
-    /// The connected peers that run a release without these reports.
-    older_peers: BTreeSet<NodeId>,
     /// The promise to adopt.
     promised: Ballot,
     /// The votes to adopt: for each slot, the reported vote with the highest ballot.
@@ -83,14 +81,13 @@ pub(in crate::paxos) struct Wait<V> {
 
 impl<V> Wait<V> {
     fn has_response(&self, peer: NodeId) -> bool {
-        self.older_peers.contains(&peer)
-            || self.reports.get(&peer).is_some_and(Reported::is_complete)
+        self.reports.get(&peer).is_some_and(Reported::is_complete)
     }
 
     /// Returns whether `peer` has responded from the intact log of this voter generation.
     fn has_witness(&self, peer: NodeId, generation: VoterGeneration) -> bool {
-        let is_intact = self.reports.get(&peer).is_none_or(|it| it.generation == Some(generation));
-        self.has_response(peer) && is_intact
+        let is_witness = |it: &Reported| it.is_complete() && it.generation == Some(generation);
+        self.reports.get(&peer).is_some_and(is_witness)
     }
 }
 
@@ -104,7 +101,6 @@ impl<V: Value> Replica<V> {
             risk,
             seal: None,
             reports: BTreeMap::new(),
-            older_peers: BTreeSet::new(),
             promised: self.promised(),
             votes: BTreeMap::new(),
             ticks_left: 0,
@@ -125,14 +121,6 @@ impl<V: Value> Replica<V> {
         let uncovered = self.open_configurations(wait).filter(|it| !self.is_covered(it, wait));
         let acceptors = uncovered.flat_map(Configuration::acceptors);
         acceptors.filter(|id| *id != self.id && !wait.has_response(*id)).collect()
-    }
-
-    /// Counts a connected peer that cannot report its state, because it runs an older release.
-    pub fn count_older_peer(&mut self, peer: NodeId, effects: &mut Effects<V>) {
-        if let Some(wait) = &mut self.wait {
-            wait.older_peers.insert(peer);
-            self.settle(effects);
-        }
     }
 
     /// Ends the wait with the reports that have arrived, although they may be too few. If the log

@@ -1,5 +1,4 @@
-//! The messages with which two nodes compare their chosen entries. They require version 8 of the
-//! peer protocol.
+//! The messages with which two nodes compare their chosen entries.
 
 use paxos_ssh_core::codec::{DecodeError, decode, encode, split};
 use paxos_ssh_core::paxos::ballot::Slot;

@@ -49,7 +49,6 @@ const UNREADABLE: u8 = 37;
 const KEEP: u8 = 38;
 pub(super) const REQUEST: u8 = 80;
 pub(super) const RESPONSE: u8 = 81;
-/// `GET_TIME` and `TIME` require peer protocol 8.
 pub(super) const GET_TIME: u8 = 46;
 pub(super) const TIME: u8 = 47;
 

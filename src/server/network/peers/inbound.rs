@@ -226,7 +226,7 @@ pub(super) fn check_hello(ours: &Hello, theirs: &Hello, certified: NodeId) -> Re
     }
     ours.common_protocol(theirs).ok_or_else(|| {
         let advice = if theirs.protocol.1 < ours.protocol.0 {
-            "upgrade the whole cluster to release 0.6.0 first"
+            "upgrade the whole cluster to release 0.7.0 first"
         } else {
             "upgrade this node"
         };

@@ -17,7 +17,6 @@ use paxos_ssh_core::paxos::rollback::HighestPledge;
 use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
 use paxos_ssh_interface::command::show::report::VoteWait;
 use paxos_ssh_interface::log::{error, info, warn};
-use paxos_ssh_interface::wire::frame::HISTORIES_PROTOCOL;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -184,17 +183,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// Ends the acceptor's wait if its time has run out, and clears the doubt once the log is
     /// durable up to the end of the wait.
     fn tick_wait(&mut self, now: Duration) {
-        if let Some((replica, effects)) = self.node.protocol() {
-            for peer in replica.awaited_acceptors() {
-                let is_linked = self.network.peers.link(peer) == Some(true);
-                if is_linked && self.network.is_older_than(peer, HISTORIES_PROTOCOL) {
-                    replica.count_older_peer(peer, effects);
-                }
-            }
-            if replica.waits_for() == Some(RollbackRisk::Boot) && now >= self.doubts.boot_wait_end {
-                warn!("too few acceptors have responded since the boot; voting without them");
-                replica.abandon_wait(effects);
-            }
+        if let Some((replica, effects)) = self.node.protocol()
+            && replica.waits_for() == Some(RollbackRisk::Boot)
+            && now >= self.doubts.boot_wait_end
+        {
+            warn!("too few acceptors have responded since the boot; voting without them");
+            replica.abandon_wait(effects);
         }
         if self.replica().and_then(Replica::waits_for).is_some() {
             return;

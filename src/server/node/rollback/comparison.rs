@@ -28,7 +28,6 @@ use paxos_ssh_core::paxos::ballot::{Ballot, NodeId, Slot};
 use paxos_ssh_core::paxos::depths::Depth;
 use paxos_ssh_core::paxos::message::{Message, Statement};
 use paxos_ssh_core::paxos::rollback::HighestPledge;
-use paxos_ssh_interface::wire::frame::HISTORIES_PROTOCOL;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -126,7 +125,7 @@ fn keep_logs(peer: NodeId, node: &Node<impl World>) -> bool {
     !replica.is_client() && !clients.contains(&peer) && !planted!(HistoriesNotCompared)
 }
 
-/// Requests a peer's digest, unless the peer cannot respond.
+/// Requests a peer's digest.
 fn request(
     id: NodeId,
     peer: &mut PeerHistory,
@@ -134,13 +133,11 @@ fn request(
     network: &mut Network<impl Peers>,
 ) {
     peer.requested = node.now();
-    peer.is_awaited = network.supports(id, HISTORIES_PROTOCOL);
-    if peer.is_awaited {
-        let history = &node.history;
-        let all = ComparedSlots { first: history.first(), last: history.last(), is_search: false };
-        let slots = peer.next_search(history).unwrap_or(all);
-        network.send(&[id], PeerMessage::History(HistoryMessage::Request(slots)));
-    }
+    peer.is_awaited = true;
+    let history = &node.history;
+    let all = ComparedSlots { first: history.first(), last: history.last(), is_search: false };
+    let slots = peer.next_search(history).unwrap_or(all);
+    network.send(&[id], PeerMessage::History(HistoryMessage::Request(slots)));
 }
 
 impl Histories {
@@ -207,11 +204,6 @@ impl Histories {
         }
 
         if peer.agrees_up_to(slot) {
-            return Some(event);
-        }
-        // A peer that is not known to support comparisons is assumed to agree.
-        if !network.supports(from, HISTORIES_PROTOCOL) {
-            peer.agreed = last;
             return Some(event);
         }
         peer.hold(event, slot, node.now());
@@ -326,9 +318,6 @@ impl Histories {
         network: &mut Network<impl Peers>,
     ) -> bool {
         let Some(peer) = self.peers.get_mut(&from) else { return false };
-        if !network.supports(from, HISTORIES_PROTOCOL) {
-            return false;
-        }
         peer.lost_pledge.get_or_insert((seen, node.now() + network.election_timeout()));
         peer.is_compared = false;
         request(from, peer, node, network);

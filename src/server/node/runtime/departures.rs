@@ -35,7 +35,7 @@ impl Peers for Departures {
     fn send(&mut self, to: &[NodeId], message: PeerMessage) {
         let body = encode_peer(&message);
         let lane = lane(&message, body.len());
-        for peer in to.iter().filter(|peer| self.arrivals.supports(**peer, &message)) {
+        for peer in to {
             self.links.send(*peer, lane, body.clone());
         }
     }

@@ -9,7 +9,7 @@
 
 use super::gossip::GossipInbox;
 use super::inbox::Inbox;
-use crate::formats::peer::envelope::{PeerMessage, decode_peer};
+use crate::formats::peer::envelope::decode_peer;
 use crate::network::Lane;
 use crate::network::peers::Peers as SshLinks;
 use crate::network::peers::gossip::GossipArrival;
@@ -19,9 +19,8 @@ use crate::telemetry::metrics::Metrics;
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_core::paxos::lanes::BulkLane;
-use paxos_ssh_core::paxos::message::{Message, Statement};
 use paxos_ssh_interface::log::{info, warn};
-use paxos_ssh_interface::wire::frame::{HEADER_BYTES, HISTORIES_PROTOCOL};
+use paxos_ssh_interface::wire::frame::HEADER_BYTES;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -67,16 +66,6 @@ impl Arrivals {
 
     fn bulk_bytes(&self) -> MutexGuard<'_, BTreeMap<NodeId, BulkBytes>> {
         self.bulk_bytes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns whether the peer's protocol version supports this kind of message.
-    pub(super) fn supports(&self, peer: NodeId, message: &PeerMessage) -> bool {
-        match message {
-            PeerMessage::Paxos(Message::Statement(Statement::StateRequest { .. })) => {
-                self.protocols().get(&peer) >= Some(&HISTORIES_PROTOCOL)
-            }
-            _ => true,
-        }
     }
 
     /// Fills in the receive counters of a peer's `BulkLane`.

@@ -21,7 +21,6 @@ use crate::formats::peer::envelope::PeerMessage;
 use crate::formats::peer::store_call::{StoreCall, TimeReport};
 use paxos_ssh_core::paxos::ballot::{ClusterTime, NodeId};
 use paxos_ssh_core::store::sessions::REQUEST_ID_KEPT_MIN;
-use paxos_ssh_interface::wire::frame::TIME_PROTOCOL;
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -91,10 +90,8 @@ impl Arrivals {
     /// Asks the connected learners in turn, so that a lagging learner does not hold the time back.
     fn poll(&mut self, node: &Node<impl World>, network: &mut Network<impl Peers>) {
         let Some(newest) = node.newest() else { return };
-        let can_respond = |id: &NodeId| {
-            network.peers.link(*id) == Some(true) && network.supports(*id, TIME_PROTOCOL)
-        };
-        let learners: Vec<NodeId> = newest.learners().filter(can_respond).collect();
+        let is_connected = |id: &NodeId| network.peers.link(*id) == Some(true);
+        let learners: Vec<NodeId> = newest.learners().filter(is_connected).collect();
         let interval = if self.reported.is_some() { POLL_TICKS } else { FIRST_POLL_TICKS };
         self.next_poll = self.ticks + interval;
         if !learners.is_empty() {

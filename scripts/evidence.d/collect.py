@@ -21,7 +21,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import NoReturn
 
-from parts import Failed, Part, Run, all_parts
+from parts import RELEASES, Failed, Part, Run, all_parts
 from table import PAGE, Refused, hardware, render, with_table
 
 PASSED, FAILED, USAGE, CANNOT_RUN = 0, 1, 64, 69
@@ -71,7 +71,7 @@ def parse() -> argparse.Namespace:
     add("--without-disks", action="store_true", help="the soak fills no disk, and needs no root")
     add("--with-witness", action="store_true", help="also run the part `health` with five nodes")
     add("--release", action="store_true", help="build the simulator with the profile `release`")
-    add("--retry", action="store_true", help="repeat failed runs; the table counts them")
+    add("--retry", action="store_true", help="repeat failed runs; results.json counts them")
     add("--table", action="store_true", help="only write the table; fails if results are missing")
     add("--self-test", action="store_true", help="only test this script, with stand-in programs")
     # Build the parts with default options, only to get their names.
@@ -152,8 +152,9 @@ class Evidence:
             raise Refused("the commit changed during the run; use a clone that nothing edits")
 
     def load(self, part: Part) -> list[Run]:
-        """Returns the part's runs for the current commit."""
-        return [run for run in read_results().get(part.name, []) if run.commit == self.src_commit]
+        """Returns the part's runs for the current commit and the supported earlier releases."""
+        return [run for run in read_results().get(part.name, [])
+                if run.commit == self.src_commit and run.release in ("", *RELEASES)]
 
     def write_atomically(self, path: Path, text: str) -> None:
         draft = path.with_name(f".draft-{os.getpid()}-{path.name}")
@@ -172,18 +173,14 @@ class Evidence:
             for name, done in changed.items():
                 results[name] = [replace(run, commit=self.src_commit) for run in done]
             self.write_atomically(RESULTS, format_results(results))
-            rows = {}
-            for name in self.parts:
-                done = results.get(name, [])
-                commit = done[0].commit if done else self.src_commit
-                rows[parts_for(self.options, commit)[name]] = done
-            table = render(rows)
+            table = render({part: results.get(name, []) for name, part in self.parts.items()})
             self.write_atomically(PAGE, with_table(PAGE.read_text("utf-8"), table))
         return table
 
     def perform(self, part: Part, run: Run) -> Run:
         """Executes the run's command, and returns the run with its results filled in."""
-        labels = [part.name, run.bug, str(run.offset), f"try{run.earlier_failures + 1}"]
+        labels = [part.name, run.bug, run.release, str(run.offset),
+                  f"try{run.earlier_failures + 1}"]
         log = self.folder / f"{'-'.join(filter(None, labels))}.log"
         command = part.command(run)
         report(f"{' '.join(command)} >{log}")
@@ -212,7 +209,8 @@ class Evidence:
         done = done or part.initial()  # placeholders, for a part that has not started
         for index in retries:
             old = done[index]
-            again = Run(old.offset, old.size, old.bug, earlier_failures=old.earlier_failures + 1)
+            again = Run(old.offset, old.size, old.bug, old.release,
+                        earlier_failures=old.earlier_failures + 1)
             done[index] = self.perform(part, again)
             self.save({part.name: done})
         while run := part.next_run(done):

@@ -15,8 +15,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 CARGO_TEST = ["cargo", "test", "--release", "--locked", "--test"]
-# The commits of the releases that today's programs must work with: 0.6.0.
-RELEASES = ["7ada7d0d"]
+# The releases that today's programs must work with, oldest first, and their commits.
+RELEASES = {"0.7.0": "8c28da95"}
 RELEASES_SECTION = "testing.md#earlier-releases"
 # scripts/soak accepts seeds of at most nine digits.
 SHORT_SEED_MODULUS = 99_999_989
@@ -33,6 +33,7 @@ class Run:
     offset: int
     size: int
     bug: str = ""  # the planted bug that the run searches for, if any
+    release: str = ""  # the earlier release that the run tests against, if any
     commit: str = ""  # the last commit that changed src/
     profile: str = ""  # the cargo profile
     hardware: str = ""
@@ -66,9 +67,10 @@ def with_built_programs(*command: str) -> list[str]:
     return ["env", f"PAXOS={folder}/paxos", f"PAXOS_CTL={folder}/paxos-ctl", *command]
 
 
-def build_old_release(commit: str) -> str:
+def build_old_release(release: str) -> str:
     """Returns the path of that release's program, which is both `paxos` and `paxos-ctl`."""
-    return subprocess.check_output(["scripts/build-old-release", commit], text=True).strip()
+    build = ["scripts/build-old-release", RELEASES[release]]
+    return subprocess.check_output(build, text=True).strip()
 
 
 class Part:
@@ -86,7 +88,7 @@ class Part:
     summary = "passed"
     # A regular expression that finds the failed seeds in the output.
     failed_seed = r"^seed \d+(?= failed)"
-    # Whether the column "extent" gives a range of seeds, rather than minutes.
+    # Whether the column "extent" counts seeds, rather than minutes.
     counts_seeds = False
     # Whether exit status 69 of the command means that it cannot run on this machine.
     may_skip = True
@@ -140,9 +142,7 @@ class Part:
 
     def extent(self, done: list[Run]) -> str:
         """Returns the column "extent", which says how much was tested."""
-        if self.counts_seeds:
-            return f"{counted(covered(done), 'seed')} from {self.first_seed}"
-        return f"{counted(covered(done), 'minute')} in {counted(len(done), 'run')}"
+        return counted(covered(done), "seed" if self.counts_seeds else "minute")
 
     def result(self, passed: list[Run]) -> str:
         totals = {name: sum(run.figures[name] for run in passed) for name in self.patterns}
@@ -484,13 +484,18 @@ class WithOldRelease(Part):
 
     def prepare(self) -> None:
         super().prepare()
-        self.old_programs = [build_old_release(release) for release in RELEASES]
+        self.old_programs = {release: build_old_release(release) for release in RELEASES}
+
+    def next_run(self, done: list[Run]) -> Run | None:
+        tested = {run.release for run in done}
+        untested = [release for release in RELEASES if release not in tested]
+        return Run(len(done), 1, release=untested[0]) if untested else None
 
     def command(self, run: Run) -> list[str]:
-        return with_built_programs(f"scripts/{self.name}", self.old_programs[run.offset])
+        return with_built_programs(f"scripts/{self.name}", self.old_programs[run.release])
 
     def subject(self, run: Run) -> str:
-        return f"`{RELEASES[run.offset]}`"
+        return f"with {run.release}"
 
     def extent(self, done: list[Run]) -> str:
         return ", ".join(map(self.subject, done))
@@ -551,13 +556,20 @@ class Kubernetes(PlainCheck):
 
     def __init__(self, options: Namespace) -> None:
         super().__init__(options, "kubernetes", ["all"])
+        self.release = list(RELEASES)[-1]
 
     def prepare(self) -> None:
         super().prepare()
-        self.old_program = os.path.abspath(build_old_release(RELEASES[-1]))
+        self.old_program = os.path.abspath(build_old_release(self.release))
+
+    def next_run(self, done: list[Run]) -> Run | None:
+        return None if done else Run(0, 1, release=self.release)
+
+    def subject(self, run: Run) -> str:
+        return f"{super().subject(run)} with {run.release}"
 
     def command(self, run: Run) -> list[str]:
-        return ["env", f"OLD_COMMIT={RELEASES[-1]}", f"OLD_PAXOS={self.old_program}",
+        return ["env", f"OLD_COMMIT={RELEASES[self.release]}", f"OLD_PAXOS={self.old_program}",
                 f"OLD_PAXOS_CTL={self.old_program}", *super().command(run)]
 
 

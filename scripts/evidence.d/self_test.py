@@ -10,6 +10,7 @@ of 1,000,000, so a pattern such as `when="04000.."` selects the run that starts 
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -18,12 +19,14 @@ import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+from typing import Any
 
 from collect import CANNOT_RUN, FAILED, RESULTS, USAGE
 from parts import PLAIN_CHECKS, RELEASES
 from table import BEGIN, END, PAGE
 
 HERE = Path(__file__).resolve().parent
+PARTS = "scripts/evidence.d/parts.py"
 PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-differential",
             "scripts/upgrade", "scripts/mixed-programs", "scripts/mixed-controllers",
             "scripts/etcd-tests", "scripts/operations", "scripts/instructions", ".ci/run",
@@ -31,6 +34,7 @@ PROGRAMS = ["scripts/sim", "scripts/soak", "scripts/nemesis", "scripts/etcd-diff
             "scripts/kubernetes", *(f"scripts/{script}" for script in PLAIN_CHECKS)]
 # The table has 17 rows besides the plain checks.
 ROWS = 17 + len(PLAIN_CHECKS)
+OLDEST_RELEASE, NEWEST_RELEASE = list(RELEASES)[0], list(RELEASES)[-1]
 
 
 class EvidenceTest(unittest.TestCase):
@@ -49,9 +53,9 @@ class EvidenceTest(unittest.TestCase):
             shutil.copy(HERE / "stand-in.sh", self.root / program)
         (self.root / PAGE).write_text(f"before\n{BEGIN}\n{END}\nafter\n")
         # Tags stand in for the hashes of the releases.
-        for release in RELEASES:
+        for commit in RELEASES.values():
             self.commit("src/lib.rs")
-            self.shell(f"git tag {release}")
+            self.shell(f"git tag {commit}")
         self.commit("src/lib.rs")
 
     def shell(self, script: str) -> None:
@@ -74,20 +78,23 @@ class EvidenceTest(unittest.TestCase):
         self.calls = (self.root / "target/calls").read_text()
         return (self.root / PAGE).read_text()
 
+    def saved_runs(self, part: str) -> Any:
+        return json.loads((self.root / RESULTS).read_text())[part]
+
     def test_all_parts_run_once_and_are_added_up(self) -> None:
         page = self.page_after("--generated-runs 2")
-        for text in ["before\n", "20,000 clean: 7,000 ack", "| 2 bugs | 2 found | dist",
+        for text in ["before\n", "20,000 clean: 7,000 ack", "| 2 bugs | 2 found |\n",
                      "1 found; 1 missed in 1,000 seeds |", "1,200 states", "3 full disks",
-                     "30 minutes in 3 runs | 12 faults", "in 100,000 requests", "\nafter\n"]:
+                     "| 30 minutes | 12 faults", "in 100,000 requests", "\nafter\n"]:
             self.assertIn(text, page)
         self.assertEqual(self.page_after("--generated-runs 2"), page)
         self.assertEqual(self.calls, "")
 
     def test_a_short_check_shows_its_size_and_can_be_extended(self) -> None:
         page = self.page_after("sim --seeds 30 --release model --without-deep")
-        self.assertRegex(page, r"(?s)\| 30 seeds from .* but `deep`")
+        self.assertRegex(page, r"(?s)\| 30 seeds \| .* but `deep`")
         self.assertEqual((page.count("not run"), page.count("dist")), (ROWS - 2, 0))
-        self.assertRegex(self.page_after("sim --seeds 50"), "50 clean.*dist, release")
+        self.assertRegex(self.page_after("sim --seeds 50"), "(?s)`dist` or `release`.*50 clean")
         # Only the seeds 30 to 49 of the block were added.
         self.assertRegex(self.calls, r"030\.\.\d+050 ")
 
@@ -100,17 +107,17 @@ class EvidenceTest(unittest.TestCase):
     def test_generated_runs_are_counted_and_a_failure_shows_its_seed(self) -> None:
         page = self.page_after("generated-health --generated-runs 3", FAILED,
                                when="001 --programs", then="echo seed 1001 failed; exit 1")
-        self.assertRegex(page, "3 seeds from .*seed 1001.*2 passed; 4 of 4 outages .* within 4.5 s")
+        self.assertRegex(page, "3 seeds .*seed 1001.*2 passed; 4 of 4 outages .* within 4.5 s")
 
     def test_simulated_faults_are_counted_and_a_failure_shows_its_seed(self) -> None:
         page = self.page_after("generated-sim --generated-seeds 600", FAILED,
                                when="200..", then="echo 'seed 207: [margin] at 9.0 s'; exit 1")
-        self.assertRegex(page, r"600 seeds from .*seed 207\. .* 400 passed; 16 of 18 outages")
+        self.assertRegex(page, r"600 seeds .*seed 207\. .* 400 passed; 16 of 18 outages")
 
     def test_sequences_are_counted_and_a_failure_shows_its_seed(self) -> None:
         page = self.page_after("operations --sequences 45", FAILED, when="020 --runs",
                                then="echo seed 26 passed; echo seed 27 failed; exit 1")
-        self.assertRegex(page, r"45 seeds from .*: seed 27\. The other runs: 25 passed")
+        self.assertRegex(page, r"45 seeds .*: seed 27\. The other runs: 25 passed")
         self.assertIn("| 45 passed", self.page_after("operations --sequences 45 --retry"))
 
     def test_every_missed_bug_is_named_below_the_table(self) -> None:
@@ -123,14 +130,14 @@ class EvidenceTest(unittest.TestCase):
         # The first run fails, the second finds the bug, and so does the retry of the first.
         self.page_after("hunt", FAILED, when="025 --hunt hard",
                         then="echo the program itself fails at seed 3")
-        self.assertIn("| 2 bugs | 2 found;", self.page_after("hunt --retry"))
+        self.assertIn("| 2 bugs | 2 found |", self.page_after("hunt --retry"))
 
     def test_each_release_is_built_once_from_its_own_sources(self) -> None:
         count = len(RELEASES)
         page = self.page_after("upgrade mixed-programs mixed-controllers")
         for result in (f"{40 * count} concurrent writes", f"{12 * count} combinations",
                        f"{7 * count} interrupted deployments"):
-            self.assertIn(f"`{RELEASES[-1]}` | {result}", page)
+            self.assertIn(f"with {NEWEST_RELEASE} | {result}", page)
         self.assertEqual(self.calls.count("cargo build"), count)
         # The fake build copies src/lib.rs, so the "program" of the Nth release has N lines.
         programs = re.findall(r"^(?:upgrade|mixed-\w+) (\S+)", self.calls, re.M)
@@ -140,9 +147,20 @@ class EvidenceTest(unittest.TestCase):
         self.page_after("upgrade")
         self.assertEqual((self.calls.count("upgrade"), self.calls.count("cargo build")), (count, 0))
 
+    def test_a_result_keeps_its_release_when_the_releases_change(self) -> None:
+        self.page_after("upgrade kubernetes")
+        self.shell(f"sed -i 's/^RELEASES = .*/RELEASES = dict(next=\"HEAD\")/' {PARTS}")
+        self.commit("test.rs")
+        for part in "upgrade", "kubernetes":
+            page = self.page_after(f"--table {part}", FAILED)
+            self.assertEqual(page.count(f"with {NEWEST_RELEASE} |"), 2)
+        page = self.page_after("upgrade kubernetes")
+        self.assertEqual(page.count("with next |"), 2)
+        self.assertNotIn(f"with {NEWEST_RELEASE}", page)
+
     def test_a_release_that_cannot_be_built_is_not_a_failed_check(self) -> None:
         self.page_after("upgrade", CANNOT_RUN, when="cargo build", then="exit 101")
-        self.shell(f"git tag -d {RELEASES[-1]} >/dev/null")
+        self.shell(f"git tag -d {RELEASES[NEWEST_RELEASE]} >/dev/null")
         self.assertEqual(self.page_after("upgrade", CANNOT_RUN).count("not run"), ROWS)
 
     def test_a_lost_quorum_is_a_failure_and_not_a_skipped_run(self) -> None:
@@ -154,7 +172,7 @@ class EvidenceTest(unittest.TestCase):
         # $1 is the old release's program, which is the single line "x" only for the first release.
         fail_first_release = '[ "$(cat "$1")" != x ] || exit 1'
         page = self.page_after("upgrade", FAILED, when="upgrade", then=fail_first_release)
-        self.assertIn(f"1 run FAILED**: `{RELEASES[0]}` exit status 1", page)
+        self.assertIn(f"1 run FAILED**: with {OLDEST_RELEASE} exit status 1", page)
         page = self.page_after("mixed-programs", FAILED, when="mixed", then="exit")
         self.assertIn("no count of", page)
 
@@ -193,7 +211,8 @@ class EvidenceTest(unittest.TestCase):
         self.page_after("sim", FAILED, when="04000..", then="echo seed 7 failed: x; exit 1")
         page = self.page_after("sim --seeds 1", FAILED)
         self.assertIn("FAILED**: seed 7. The other runs: 18,000 clean", page)
-        self.assertRegex(self.page_after("sim --retry"), "20,000 clean.*1 failed run repeated")
+        self.assertIn("| 20,000 clean", self.page_after("sim --retry"))
+        self.assertEqual(sum(run["earlier_failures"] for run in self.saved_runs("sim")), 1)
 
     def test_missing_output_a_missed_bug_and_a_failure_without_the_bug_do_not_pass(self) -> None:
         page = self.page_after("differential", FAILED, when="etcd", then="exit")
@@ -215,17 +234,16 @@ class EvidenceTest(unittest.TestCase):
         self.assertIn("50 clean", self.page_after("sim --seeds 50"))
         self.assertRegex(self.calls, r"030\.\.\d+050 ")
 
-    def test_a_row_keeps_its_commit_and_seeds_until_its_part_runs_again(self) -> None:
-        def seeds_and_commits(page: str) -> list[tuple[str, str]]:
-            return re.findall(r"from (\d+) .* `(\w+)` \|$", page, re.M)
-
-        before = seeds_and_commits(self.page_after("sim --seeds 1 operations --sequences 1"))
+    def test_a_result_keeps_its_commit_until_its_part_runs_again_with_new_seeds(self) -> None:
+        self.page_after("sim --seeds 1 operations --sequences 1")
+        [simulator], operations = self.saved_runs("sim"), self.saved_runs("operations")
+        [old_seeds] = re.findall(r"--seeds \S+", self.calls)
         self.commit("src/lib.rs")
         page = self.page_after("sim --seeds 1")
-        simulator, operations = seeds_and_commits(page)
-        self.assertEqual(operations, before[1])
-        self.assertFalse(set(simulator) & set(before[0]))
-        self.assertIn("| 1 clean", page)
+        self.assertEqual(self.saved_runs("operations"), operations)
+        self.assertNotEqual(self.saved_runs("sim")[0]["commit"], simulator["commit"])
+        self.assertNotIn(old_seeds, self.calls)
+        self.assertRegex(page, r"(?s)\| 1 clean.*\| 1 passed")
 
     def test_the_table_alone_fails_if_results_are_missing(self) -> None:
         self.assertEqual(self.page_after("--table", FAILED).count("not run"), ROWS)

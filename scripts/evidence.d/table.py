@@ -1,7 +1,8 @@
 """Formats the results of scripts/evidence as a Markdown table, and inserts it into testing.md.
 
 The table has one row for each check (`Part`). It shows all the saved runs, including those of
-checks that this invocation of the script did not select.
+checks that this invocation of the script did not select. The details of each run, such as its
+commit, its duration and its retries, are only in results.json.
 """
 
 from __future__ import annotations
@@ -36,30 +37,27 @@ def row(part: Part, done: list[Run]) -> str:
     work that has not started.
     """
     if not any(run.size for run in done):
-        return f"| {part.title} | | not run | | | |"
+        return f"| {part.title} | | not run |"
     failures = [f"{part.subject(run)} {run.failure}".strip() for run in done if run.failure]
     passed = [run for run in done if not run.failure]
     result = part.result(passed) if passed else ""
     if failures:
         others = f". The other runs: {result}" if passed else ""
         result = f"**{counted(len(failures), 'run')} FAILED**: {'; '.join(failures)}{others}"
-    if repeated := sum(run.earlier_failures for run in done):
-        result += f"; {counted(repeated, 'failed run')} repeated"
-    profiles = ", ".join(sorted({run.profile for run in done if run.size}))  # cargo's profiles
-    minutes = sum(run.seconds for run in done) / 60
-    cells = [part.title, part.extent(done), result, profiles, f"{minutes:.1f}",
-             f"`{done[0].commit}`"]
-    return f"| {' | '.join(cells)} |"
+    return f"| {part.title} | {part.extent(done)} | {result} |"
 
 
 def render(results: dict[Part, list[Run]]) -> str:
-    """Returns the table, with the hardware before it and the remarks after it."""
-    machines = {run.hardware for done in results.values() for run in done if run.size}
+    """Returns the table, with the hardware and profile before it and the remarks after it."""
+    runs = [run for done in results.values() for run in done if run.size]
+    machines = " and ".join(sorted({run.hardware for run in runs}))
+    profiles = " or ".join(sorted({f"`{run.profile}`" for run in runs}))
+    setup = f"The checks ran on {machines}, with the Cargo profile {profiles}."
     return "\n".join([
-        f"The checks ran on {' and '.join(sorted(machines))}." if machines else "No check has run.",
+        setup if runs else "No check has run.",
         "",
-        "| check | extent | result | profile | minutes | commit |",
-        "|---|---|---|---|---|---|",
+        "| check | extent | result |",
+        "|---|---|---|",
         *(row(part, done) for part, done in results.items()),
         *(f"\n{remark}" for part, done in results.items() if (remark := part.remark(done))),
     ])

@@ -297,6 +297,10 @@ pub fn a_hung_disk_is_reported_without_a_vote() {
 
 /// The known limitations list these plans, in which service may resume late or an outage may be
 /// reported late. All other rules apply to them.
+///
+/// The other known limitations have no written plan. Slow recoveries occur with the seeds 46544
+/// and 12470 of `generated_faults`, and 9136 and 9148 of `scripts/nemesis --generated`. With seed
+/// 243294934006295 of `generated_faults`, an overloaded leader starves one client.
 pub fn slow_recoveries_break_no_other_rule() {
     // The leader's disk is intermittently slow, and one follower cannot reach the leader.
     WrittenPlan {

@@ -79,7 +79,9 @@
 //! ## `src/cli`
 //!
 //! The crate `cli` has the command-line parsing, output and exit codes of both programs: `paxos` is
-//! in the folder of that name, and `paxos-ctl` in `ctl`.
+//! in the folder of that name, and `paxos-ctl` in `ctl`. It also implements the larger parts of
+//! some commands: `from_etcd` migrates data from and to etcd, `lock` supervises the command that
+//! runs under a lock, and `backups` reads and writes backup files.
 //!
 //! The last two crates are optimised for size, and the others for speed. Rust compiles generic and
 //! async code in the crate that calls it, so `cli` must start the request path through functions

@@ -1,11 +1,13 @@
-//! The command-line interface. One executable acts as either `paxos` or `paxos-ctl`, depending on
-//! the name that it is started under.
+//! The command-line interface, the migration from etcd, and the supervisor of `paxos lock`.
+//!
+//! One executable acts as either `paxos` or `paxos-ctl`, depending on the name that it is started
+//! under.
 //!
 //! * [`paxos`] is the client, and also starts a node ([`daemon`]) or a [`sidecar`].
 //! * [`ctl`] implements `paxos-ctl`, and `keys` contains its commands for credentials.
 //! * `backups` reads and writes backup files, and `top` runs the live view. Both programs use them.
 //! * `from_etcd` copies keys from and to etcd.
-//! * `lock` runs a command while holding a lock.
+//! * `lock` runs a command while holding a lock, and stops it before the lease can expire.
 //! * `hidden` dispatches internal subcommands, such as `survey`.
 //! * `supervise` restarts a node or a sidecar on a host without a service manager.
 //! * `manual` generates man pages and shell completions.

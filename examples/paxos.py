@@ -173,10 +173,6 @@ class SessionExpired(NoQuorum):
     """The client's write session has expired. Nothing was written."""
 
 
-class Deploying(ConditionFailed):
-    """The cluster version is too low, possibly because the first deployment is still running."""
-
-
 def cluster_replaced(oldest: int | None = None) -> Compacted:
     """Returns the error for a revision of a previous cluster."""
     return Compacted("the cluster was replaced by a restore or a new deployment, so the history of "
@@ -195,7 +191,7 @@ def failure(code: str, *details: Any, reason: str | None = None) -> Error:
     if code == "session_expired":
         return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
-    error = Deploying(*details) if reason == "deploying" else kinds.get(code, Error)(*details)
+    error = kinds.get(code, Error)(*details)
     error.reason = reason
     error.code = code
     return error
@@ -276,8 +272,7 @@ class History(NamedTuple):
 class Claim(NamedTuple):
     """A holder of a lock, or a waiter. A field is None if it is unknown or hidden from the client.
 
-    `foreign` is true only if a node of release 0.6.0 or earlier lists an unrelated key under the
-    lock's `NAME/` prefix. Newer nodes ignore such keys.
+    `foreign` is always false, because nodes ignore unrelated keys under the lock's `NAME/` prefix.
     """
 
     key: bytes
@@ -341,8 +336,7 @@ def change(item: Fields) -> Change:
 
 def claim(item: Fields) -> Claim:
     return Claim(field(item, "key") or b"", item["token"], item.get("lease"), item.get("user"),
-                 item.get("note"), item.get("age_seconds"), field(item, "value"),
-                 item.get("foreign", False))
+                 item.get("note"), item.get("age_seconds"), field(item, "value"), False)
 
 
 def parse_response(line: bytes) -> Fields:
@@ -518,11 +512,6 @@ T = TypeVar("T")
 # The polling interval for cancellation events, which cannot be waited on together with a socket.
 FLAG_SECONDS = 0.1
 
-# How long a watch or lock waits for a deployment to raise the cluster version, and the delay
-# between its attempts. The wait is limited because an old cluster returns the same error.
-DEPLOYMENT_SECONDS_MAX = 30
-DEPLOYMENT_RETRY_SECONDS = 0.5
-
 
 class Flag(Protocol):
     """An `Event` from the threading, asyncio or multiprocessing module."""
@@ -564,23 +553,6 @@ class Waiting:
 
 
 BLOCKING = Waiting()
-
-
-class DeploymentWait:
-    """A limited wait for a deployment to finish. It starts at the first refused request."""
-
-    def __init__(self) -> None:
-        self._deadline = math.inf
-
-    def reset(self) -> None:
-        self._deadline = math.inf
-
-    async def retry_after(self, waiting: Waiting, error: Deploying) -> None:
-        """Sleeps until the next attempt is due, or raises `error` if the wait is over."""
-        self._deadline = min(self._deadline, time.monotonic() + DEPLOYMENT_SECONDS_MAX)
-        if time.monotonic() >= self._deadline:
-            raise error
-        await waiting.sleep(DEPLOYMENT_RETRY_SECONDS)
 
 
 class Waiters:
@@ -2840,10 +2812,7 @@ class Call:
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
         self._client._dials.record(node, error)
-        is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
-        # A read's caller may need the remaining time for a request that the cluster supports.
-        is_too_new = isinstance(error, Deploying) or error.reason == "version"
-        is_refusal |= error.code == "no_space" or (is_too_new and self._lost is UnknownOutcome)
+        is_refusal = isinstance(error, (SessionExpired, Denied, NoSpace, LocalError, Closed))
         if not (isinstance(error, RETRIED) or is_refusal):
             error._follows_attempt = bool(self._alive or self._error)
             raise error
@@ -2957,13 +2926,8 @@ class Calls(Requests):
         return response
 
     async def revision(self) -> int:
-        """Returns the revision after which a new watch starts. Waits for a running deployment."""
-        deployment = DeploymentWait()
-        while True:
-            try:
-                return int((await self.call(Request("txn", ["{}"])))["revision"])
-            except Deploying as error:
-                await deployment.retry_after(self.waiting, error)
+        """Returns the revision after which a new watch starts."""
+        return int((await self.call(Request("txn", ["{}"])))["revision"])
 
     async def export(self, prefix: Text) -> bytes:
         lines = await self.at_any_node(Request("export", [prefix]))
@@ -3080,7 +3044,6 @@ class BaseWatch(ProcessBound, Generic[T]):
                  failover: StreamFailover | None = None) -> None:
         self._client, self._cursor = client, cursor
         self._failover = failover or StreamFailover(client)
-        self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
         # The lines from the channel that have been parsed, but that the cursor has not seen yet.
@@ -3188,7 +3151,6 @@ class BaseWatch(ProcessBound, Generic[T]):
             if line is not None:
                 fields = parse_response(line)
                 self._cursor.check_cluster(fields)
-                self._deployment.reset()
                 self._failover.served()
                 self._has_started = True
                 if self._cursor.has_progress:
@@ -3210,10 +3172,6 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._cursor.disconnected()
             if not self._failover.leave(node, error):
                 raise
-        except Deploying as error:
-            self._hang_up()
-            self._cursor.disconnected()
-            await self._deployment.retry_after(waiting, error)
         except Error as error:
             await self._check_replacement(waiting, error)
             raise
@@ -3892,7 +3850,7 @@ async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: st
                        wait: float | None, cancel: Flag | None) -> AnyLease:
     """Waits for a lock. If the waiter loses its lease or key, it queues again with a new lease."""
     deadline = None if wait is None else time.monotonic() + wait
-    deployment, was_queued = DeploymentWait(), False
+    was_queued = False
 
     def is_late() -> bool:
         return deadline is not None and time.monotonic() >= deadline
@@ -3909,11 +3867,6 @@ async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: st
                 raise NotAcquired("the lock was not acquired: the lease expired during the wait",
                                   "wait longer with wait=") from None
             was_queued = True
-            deployment.reset()
-        except Deploying as error:
-            if is_late():
-                raise
-            await deployment.retry_after(calls.waiting, error)
         except RETRIED as error:
             if is_late() or not was_queued or isinstance(error, SshError):
                 raise
@@ -3984,7 +3937,7 @@ BACKOFF_SECONDS_MAX = 2
 DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
-TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
+TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
 
 
 class BaseRegistration(ProcessBound):

@@ -8,14 +8,13 @@ from __future__ import annotations
 import json
 from typing import List, Sequence
 
-from ._errors import ConditionFailed, Deploying, Error
+from ._errors import ConditionFailed, Error
 from ._link import BATCH_LINE_MAX
 from ._requests import Request, Requests
 from ._session import random_id
 from ._txn import Compare, Op, only_reads
 from ._values import (Entry, Fields, History, LeaseOrId, LockInfo, Text, as_bytes, change, claim,
                       enclosed, entry, lease_id, parse_response, parse_responses, with_base64)
-from ._waiting import DeploymentWait
 
 # The space in a batch line that is reserved for the verb and the options of a put.
 PUT_OPTIONS_BYTES = 4096
@@ -107,13 +106,8 @@ class Calls(Requests):
         return response
 
     async def revision(self) -> int:
-        """Returns the revision after which a new watch starts. Waits for a running deployment."""
-        deployment = DeploymentWait()
-        while True:
-            try:
-                return int((await self.call(Request("txn", ["{}"])))["revision"])
-            except Deploying as error:
-                await deployment.retry_after(self.waiting, error)
+        """Returns the revision after which a new watch starts."""
+        return int((await self.call(Request("txn", ["{}"])))["revision"])
 
     async def export(self, prefix: Text) -> bytes:
         lines = await self.at_any_node(Request("export", [prefix]))

@@ -132,10 +132,6 @@ class SessionExpired(NoQuorum):
     """The client's write session has expired. Nothing was written."""
 
 
-class Deploying(ConditionFailed):
-    """The cluster version is too low, possibly because the first deployment is still running."""
-
-
 def cluster_replaced(oldest: int | None = None) -> Compacted:
     """Returns the error for a revision of a previous cluster."""
     return Compacted("the cluster was replaced by a restore or a new deployment, so the history of "
@@ -154,7 +150,7 @@ def failure(code: str, *details: Any, reason: str | None = None) -> Error:
     if code == "session_expired":
         return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
-    error = Deploying(*details) if reason == "deploying" else kinds.get(code, Error)(*details)
+    error = kinds.get(code, Error)(*details)
     error.reason = reason
     error.code = code
     return error

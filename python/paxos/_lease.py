@@ -14,13 +14,13 @@ from typing import Callable, Sequence, TypeVar
 from ._calls import Calls
 from ._cluster import RENEWALS, BaseClient
 from ._dials import DIAL_POLL_SECONDS
-from ._errors import (Closed, Denied, Deploying, Error, LocalError, Lost, NoQuorum, NotAcquired,
-                      NotFound, SshError, UnknownOutcome, failure)
+from ._errors import (Closed, Denied, Error, LocalError, Lost, NoQuorum, NotAcquired, NotFound,
+                      SshError, UnknownOutcome, failure)
 from ._process import ProcessBound
 from ._requests import RETRIED, Request, StreamFailover
 from ._txn import Compare
 from ._values import Fields, HasLeaseId, Text, as_bytes, field, parse_response
-from ._waiting import BLOCKING, DeploymentWait, Flag, check_cancel, run_blocking, start_thread
+from ._waiting import BLOCKING, Flag, check_cancel, run_blocking, start_thread
 
 AnyLease = TypeVar("AnyLease", bound="BaseLease")
 
@@ -371,7 +371,7 @@ async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: st
                        wait: float | None, cancel: Flag | None) -> AnyLease:
     """Waits for a lock. If the waiter loses its lease or key, it queues again with a new lease."""
     deadline = None if wait is None else time.monotonic() + wait
-    deployment, was_queued = DeploymentWait(), False
+    was_queued = False
 
     def is_late() -> bool:
         return deadline is not None and time.monotonic() >= deadline
@@ -388,11 +388,6 @@ async def acquire_lock(new_lease: Callable[[], AnyLease], calls: Calls, verb: st
                 raise NotAcquired("the lock was not acquired: the lease expired during the wait",
                                   "wait longer with wait=") from None
             was_queued = True
-            deployment.reset()
-        except Deploying as error:
-            if is_late():
-                raise
-            await deployment.retry_after(calls.waiting, error)
         except RETRIED as error:
             if is_late() or not was_queued or isinstance(error, SshError):
                 raise

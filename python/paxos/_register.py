@@ -12,8 +12,7 @@ from typing import Callable
 
 from ._calls import Calls
 from ._cluster import BaseClient
-from ._errors import (Busy, Closed, Denied, Deploying, Error, NoListener, NoQuorum, NotFound,
-                      UnknownOutcome)
+from ._errors import Busy, Closed, Denied, Error, NoListener, NoQuorum, NotFound, UnknownOutcome
 from ._lease import RETRY_SECONDS, BaseLease
 from ._process import ProcessBound
 from ._txn import Compare, Op
@@ -28,7 +27,7 @@ BACKOFF_SECONDS_MAX = 2
 DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
-TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound, Deploying)
+TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
 
 
 class BaseRegistration(ProcessBound):

@@ -21,8 +21,8 @@ from ._attempt import GRACE_SECONDS, Attempt, CommandAttempt
 from ._channel import Channel
 from ._cluster import CALLS, INDIRECT_SECONDS_MIN, RENEWALS, BaseClient
 from ._dials import DIAL_POLL_SECONDS
-from ._errors import (Busy, Closed, ConditionFailed, Denied, Deploying, Error, LocalError, NoHost,
-                      NoListener, NoQuorum, NotFound, SessionExpired, SshError, UnknownOutcome)
+from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoHost, NoListener,
+                      NoQuorum, NoSpace, NotFound, SessionExpired, SshError, UnknownOutcome)
 from ._link import BATCH_LINE_MAX, Link, LinkAttempt
 from ._probe import PROBE_POLL_SECONDS
 from ._session import Session, random_id
@@ -410,10 +410,7 @@ class Call:
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
         self._client._dials.record(node, error)
-        is_refusal = isinstance(error, (SessionExpired, Denied, LocalError, Closed))
-        # A read's caller may need the remaining time for a request that the cluster supports.
-        is_too_new = isinstance(error, Deploying) or error.reason == "version"
-        is_refusal |= error.code == "no_space" or (is_too_new and self._lost is UnknownOutcome)
+        is_refusal = isinstance(error, (SessionExpired, Denied, NoSpace, LocalError, Closed))
         if not (isinstance(error, RETRIED) or is_refusal):
             error._follows_attempt = bool(self._alive or self._error)
             raise error

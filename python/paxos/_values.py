@@ -76,8 +76,7 @@ class History(NamedTuple):
 class Claim(NamedTuple):
     """A holder of a lock, or a waiter. A field is None if it is unknown or hidden from the client.
 
-    `foreign` is true only if a node of release 0.6.0 or earlier lists an unrelated key under the
-    lock's `NAME/` prefix. Newer nodes ignore such keys.
+    `foreign` is always false, because nodes ignore unrelated keys under the lock's `NAME/` prefix.
     """
 
     key: bytes
@@ -141,8 +140,7 @@ def change(item: Fields) -> Change:
 
 def claim(item: Fields) -> Claim:
     return Claim(field(item, "key") or b"", item["token"], item.get("lease"), item.get("user"),
-                 item.get("note"), item.get("age_seconds"), field(item, "value"),
-                 item.get("foreign", False))
+                 item.get("note"), item.get("age_seconds"), field(item, "value"), False)
 
 
 def parse_response(line: bytes) -> Fields:

@@ -16,17 +16,12 @@ import threading
 import time
 from typing import Any, Awaitable, Callable, Coroutine, Protocol, TypeVar
 
-from ._errors import Cancelled, Deploying, local_error
+from ._errors import Cancelled, local_error
 
 T = TypeVar("T")
 
 # The polling interval for cancellation events, which cannot be waited on together with a socket.
 FLAG_SECONDS = 0.1
-
-# How long a watch or lock waits for a deployment to raise the cluster version, and the delay
-# between its attempts. The wait is limited because an old cluster returns the same error.
-DEPLOYMENT_SECONDS_MAX = 30
-DEPLOYMENT_RETRY_SECONDS = 0.5
 
 
 class Flag(Protocol):
@@ -69,23 +64,6 @@ class Waiting:
 
 
 BLOCKING = Waiting()
-
-
-class DeploymentWait:
-    """A limited wait for a deployment to finish. It starts at the first refused request."""
-
-    def __init__(self) -> None:
-        self._deadline = math.inf
-
-    def reset(self) -> None:
-        self._deadline = math.inf
-
-    async def retry_after(self, waiting: Waiting, error: Deploying) -> None:
-        """Sleeps until the next attempt is due, or raises `error` if the wait is over."""
-        self._deadline = min(self._deadline, time.monotonic() + DEPLOYMENT_SECONDS_MAX)
-        if time.monotonic() >= self._deadline:
-            raise error
-        await waiting.sleep(DEPLOYMENT_RETRY_SECONDS)
 
 
 class Waiters:

@@ -10,12 +10,12 @@ from typing import Generic, Iterator, Optional
 
 from ._channel import Channel
 from ._cluster import BaseClient
-from ._errors import Closed, Compacted, Deploying, Error, NoQuorum, cluster_replaced
+from ._errors import Closed, Compacted, Error, NoQuorum, cluster_replaced
 from ._probe import PROBE_POLL_SECONDS
 from ._process import ProcessBound
 from ._requests import RETRIED, Request, Requests, StreamFailover
 from ._values import Entry, Event, Fields, Text, field, parse_response, parse_responses
-from ._waiting import DeploymentWait, T, Waiting
+from ._waiting import T, Waiting
 
 # A watch with progress messages reconnects after this much silence. A node sends one every 10 s.
 SILENCE_SECONDS_MAX = 14
@@ -104,7 +104,6 @@ class BaseWatch(ProcessBound, Generic[T]):
                  failover: StreamFailover | None = None) -> None:
         self._client, self._cursor = client, cursor
         self._failover = failover or StreamFailover(client)
-        self._deployment = DeploymentWait()
         self._has_started = False
         self._channel: Channel | None = None
         # The lines from the channel that have been parsed, but that the cursor has not seen yet.
@@ -212,7 +211,6 @@ class BaseWatch(ProcessBound, Generic[T]):
             if line is not None:
                 fields = parse_response(line)
                 self._cursor.check_cluster(fields)
-                self._deployment.reset()
                 self._failover.served()
                 self._has_started = True
                 if self._cursor.has_progress:
@@ -234,10 +232,6 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._cursor.disconnected()
             if not self._failover.leave(node, error):
                 raise
-        except Deploying as error:
-            self._hang_up()
-            self._cursor.disconnected()
-            await self._deployment.retry_after(waiting, error)
         except Error as error:
             await self._check_replacement(waiting, error)
             raise

@@ -1,4 +1,4 @@
-"""Runs the examples from the manual of release 0.6.0, unchanged, against the current client."""
+"""Runs the examples from the manual of release 0.7.0, unchanged, against the current client."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from harness import PATIENCE, Cluster, until
 
 import paxos
 
-MANUAL = (Path(__file__).parent / "released" / "0.6.0.md").read_text(encoding="utf-8")
+MANUAL = (Path(__file__).parent / "released" / "0.7.0.md").read_text(encoding="utf-8")
 FIRST, TXN, WATCH, VIEW, REGISTER, LOCK, ASYNCIO = re.findall(r"```python\n(.*?)```", MANUAL, re.S)
 
 

@@ -27,7 +27,6 @@ import math
 import os
 import re
 import select
-import shlex
 import signal
 import socket
 import struct
@@ -389,13 +388,18 @@ def as_bytes(text: Text) -> bytes:
 
 
 def quoted(word: Text) -> bytes:
-    """Shell-quotes a command-line argument, which may contain arbitrary bytes."""
-    text = as_bytes(word).decode(errors="surrogateescape")
-    return shlex.quote(text).encode(errors="surrogateescape")
+    """Quotes a word of a command, so that a node and any login shell read the same bytes.
+
+    Backslashes are escaped outside the quotes because of fish, and `!` because of csh.
+    """
+    return b"'%b'" % re.sub(rb"(['\\!])", rb"'\\\1'", as_bytes(word))
 
 
 def enclosed(word: Text) -> bytes:
-    """Wraps an argument in a single pair of quotes, so that a node can detect truncation."""
+    """Wraps a word of a batch line in one pair of quotes, so that a node can detect truncation.
+
+    A shell would expand the result, so use `quoted` for a command.
+    """
     data = word.encode() if isinstance(word, str) else word
     if b"'" not in data:
         return b"'%b'" % data
@@ -2462,14 +2466,14 @@ class Request:
     def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
                  data: bytes | None = None, is_list: bool = False) -> None:
         self.verb, self.is_list = verb.encode(), is_list
-        # Put the operands last. A line that is truncated between two arguments then lacks an
-        # operand, so the node rejects it.
-        self.words = b" ".join([*map(enclosed, flags), b"--", *map(enclosed, operands)])
-        self.data = data
+        self.flags, self.operands, self.data = flags, operands, data
 
     def line(self, timeout: float) -> bytes | None:
         """Formats the request as a batch line. Returns None if it needs a standalone command."""
-        line = b"%b --timeout=%.2f %b" % (self.verb, timeout, self.words)
+        # Put the operands last. A line that is truncated between two arguments then lacks an
+        # operand, so the node rejects it.
+        words = [*map(enclosed, self.flags), b"--", *map(enclosed, self.operands)]
+        line = b"%b --timeout=%.2f %b" % (self.verb, timeout, b" ".join(words))
         if self.data is not None:
             line += b" " + enclosed(self.data)
         return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
@@ -2477,12 +2481,13 @@ class Request:
     def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"",
              is_stream: bool = False) -> Channel:
         """Starts the request as a standalone command. Streams may share an ssh connection."""
-        command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, self.words)
+        words = [*map(quoted, self.flags), b"--", *map(quoted, self.operands)]
+        command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, b" ".join(words))
         if self.data is not None:
             if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
                 command, stdin = command + b" -", self.data
             else:
-                command += b" " + enclosed(self.data)
+                command += b" " + quoted(self.data)
         # On a shared connection, a node could mistake interrupted input for complete input.
         may_share = is_stream and not stdin and len(command) <= OPERAND_BYTES_MAX
         return client._open(node, command, stdin, may_share)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import binascii
 import json
 import re
-import shlex
 from typing import Any, Dict, Iterator, List, NamedTuple, Optional, Union
 
 from ._errors import failure, python_hint
@@ -193,13 +192,18 @@ def as_bytes(text: Text) -> bytes:
 
 
 def quoted(word: Text) -> bytes:
-    """Shell-quotes a command-line argument, which may contain arbitrary bytes."""
-    text = as_bytes(word).decode(errors="surrogateescape")
-    return shlex.quote(text).encode(errors="surrogateescape")
+    """Quotes a word of a command, so that a node and any login shell read the same bytes.
+
+    Backslashes are escaped outside the quotes because of fish, and `!` because of csh.
+    """
+    return b"'%b'" % re.sub(rb"(['\\!])", rb"'\\\1'", as_bytes(word))
 
 
 def enclosed(word: Text) -> bytes:
-    """Wraps an argument in a single pair of quotes, so that a node can detect truncation."""
+    """Wraps a word of a batch line in one pair of quotes, so that a node can detect truncation.
+
+    A shell would expand the result, so use `quoted` for a command.
+    """
     data = word.encode() if isinstance(word, str) else word
     if b"'" not in data:
         return b"'%b'" % data

@@ -104,7 +104,7 @@ def test_a_cut_amid_a_revision_shows_none_of_it() -> None:
     cursor.advance({"type": "put", "key": "a", "revision": 5})
     cursor.advance({"type": "progress", "revision": 4})
     cursor.disconnected()
-    assert state.snapshot() == ({}, 4, True) and b"--from-revision=5" in cursor.request().words
+    assert state.snapshot() == ({}, 4, True) and "--from-revision=5" in cursor.request().flags
 
 
 def test_a_child_resumes_it(cluster: Cluster, key: str) -> None:

@@ -363,10 +363,19 @@ def lease_id(lease: LeaseOrId) -> str:
     return lease.id if isinstance(lease, HasLeaseId) else lease
 
 
+def single_comparisons(condition: Any) -> list[Any]:
+    """Splits the condition of `Lease.is_held`, because a node compares one field at a time."""
+    if not (isinstance(condition, dict) and "create_revision" in condition and "lease" in condition
+            and condition.get("is") == "="):
+        return [condition]
+    return [{name: one for name, one in condition.items() if name != other}
+            for other in ("lease", "create_revision")]
+
+
 def with_base64(value: Any) -> Any:
     """Prepares a value for JSON: bytes become `NAME_base64` fields, and leases become their ids."""
     if isinstance(value, (list, tuple)):
-        return [with_base64(one) for one in value]
+        return [with_base64(part) for one in value for part in single_comparisons(one)]
     if not isinstance(value, dict):
         return lease_id(value)
     prepared: Fields = {}
@@ -3587,7 +3596,8 @@ class BaseLease(HasLeaseId, ProcessBound):
         """Returns a transaction condition that is true only while this lock is held."""
         if self.key is None or self.token is None:
             raise ValueError("this lease holds no lock")
-        return Compare.create_revision(self.key, "=", self.token)
+        # A key that is written without its lease keeps its create revision, but has lost the lock.
+        return {**Compare.create_revision(self.key, "=", self.token), "lease": self.id}
 
     def _has_lapsed(self) -> bool:
         """Like `is_lost`, but the program does not learn the result."""
@@ -3840,9 +3850,8 @@ class BaseLease(HasLeaseId, ProcessBound):
     async def _check_key(self, calls: Calls) -> None:
         if not self.key or self._ended:
             return
-        conditions = [self.is_held(), Compare.lease(self.key, "=", self.id)]
         try:
-            if not (await calls.txn(conditions, [], [], None))["succeeded"]:
+            if not (await calls.txn([self.is_held()], [], [], None))["succeeded"]:
                 self._end()
         except Denied:
             self._end()

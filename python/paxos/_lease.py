@@ -103,7 +103,8 @@ class BaseLease(HasLeaseId, ProcessBound):
         """Returns a transaction condition that is true only while this lock is held."""
         if self.key is None or self.token is None:
             raise ValueError("this lease holds no lock")
-        return Compare.create_revision(self.key, "=", self.token)
+        # A key that is written without its lease keeps its create revision, but has lost the lock.
+        return {**Compare.create_revision(self.key, "=", self.token), "lease": self.id}
 
     def _has_lapsed(self) -> bool:
         """Like `is_lost`, but the program does not learn the result."""
@@ -356,9 +357,8 @@ class BaseLease(HasLeaseId, ProcessBound):
     async def _check_key(self, calls: Calls) -> None:
         if not self.key or self._ended:
             return
-        conditions = [self.is_held(), Compare.lease(self.key, "=", self.id)]
         try:
-            if not (await calls.txn(conditions, [], [], None))["succeeded"]:
+            if not (await calls.txn([self.is_held()], [], [], None))["succeeded"]:
                 self._end()
         except Denied:
             self._end()

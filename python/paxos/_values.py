@@ -167,10 +167,19 @@ def lease_id(lease: LeaseOrId) -> str:
     return lease.id if isinstance(lease, HasLeaseId) else lease
 
 
+def single_comparisons(condition: Any) -> list[Any]:
+    """Splits the condition of `Lease.is_held`, because a node compares one field at a time."""
+    if not (isinstance(condition, dict) and "create_revision" in condition and "lease" in condition
+            and condition.get("is") == "="):
+        return [condition]
+    return [{name: one for name, one in condition.items() if name != other}
+            for other in ("lease", "create_revision")]
+
+
 def with_base64(value: Any) -> Any:
     """Prepares a value for JSON: bytes become `NAME_base64` fields, and leases become their ids."""
     if isinstance(value, (list, tuple)):
-        return [with_base64(one) for one in value]
+        return [with_base64(part) for one in value for part in single_comparisons(one)]
     if not isinstance(value, dict):
         return lease_id(value)
     prepared: Fields = {}

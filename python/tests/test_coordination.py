@@ -170,3 +170,29 @@ def test_an_observer_sees_vacancies(either: Client, key: str) -> None:
                 leaders.poll(0.1)
         assert leaders.poll(PATIENCE) is None
     assert not list(leaders)
+
+
+@pytest.mark.parametrize("loss", ["no lease", "another lease", "created again"])
+def test_the_fence_closes_when_the_key_loses_the_lock(either: Client, key: str, loss: str) -> None:
+    def passes() -> list[bool]:
+        nested = either.txn([], [paxos.Op.txn([lock.is_held()])])["results"][0]
+        return [either.txn([lock.is_held()])["succeeded"], nested["succeeded"]]
+
+    lock = either.lock(key, ttl=600)
+    assert lock.key and passes() == [True, True]
+    if loss == "no lease":
+        either.put(lock.key, "")
+    elif loss == "another lease":
+        either.put_with(lock.key, "", ttl=600)
+    else:
+        either.delete(lock.key)
+        either.put_with(lock.key, "", lock)
+    assert passes() == [False, False]
+
+
+def test_the_key_of_a_lock_has_the_form_of_a_candidate(either: Client, key: str) -> None:
+    """Nodes accept a name that is not the key's lease only if it has this form."""
+    for _ in range(20):
+        with either.lock(key) as lock:
+            assert lock.key == f"{key}/{lock.id}".encode()
+            assert len(lock.id) == 16 and lock.id[0] in "4567"

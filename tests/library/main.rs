@@ -26,6 +26,7 @@ mod kubernetes;
 mod monitoring;
 mod node;
 mod release_0_6;
+mod release_0_7;
 mod settings;
 mod storage;
 mod stored_node;

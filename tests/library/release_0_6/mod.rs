@@ -77,7 +77,7 @@ fn data_directory(folder: &Path) -> TempDir {
 }
 
 /// Returns these fields of a JSON object. A missing field is `null`.
-fn fields(object: &Value, names: &[&str]) -> Value {
+pub(crate) fn fields(object: &Value, names: &[&str]) -> Value {
     names.iter().map(|name| object[name].clone()).collect()
 }
 
@@ -246,7 +246,7 @@ fn a_backup_of_each_version_is_verified_and_restored() {
 }
 
 /// Copies a folder, and makes the copy private. Git does not keep the modes of files.
-fn copy_privately(from: &Path, to: &Path) {
+pub(crate) fn copy_privately(from: &Path, to: &Path) {
     if from.is_dir() {
         fs::create_dir(to).unwrap();
         fs::set_permissions(to, PermissionsExt::from_mode(0o700)).unwrap();

@@ -277,9 +277,6 @@ const MAY_USE_PATH_ATTRIBUTE: &[(&str, &str)] = &[
 /// The list of all scripts. It is the only file directly in `scripts/` that is not a script.
 const SCRIPT_INDEX: &str = "scripts/README.md";
 
-/// The most source files in one folder, so that it stays easy to survey.
-const FOLDER_FILES_MAX: usize = 25;
-
 /// The most files in an import cycle. Such files cannot be understood separately.
 const CYCLE_FILES_MAX: usize = 15;
 

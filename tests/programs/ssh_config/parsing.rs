@@ -73,6 +73,27 @@ pub fn route_according_to_ssh(config: &Path, name: &str) -> Option<Vec<String>> 
     output.status.success().then(|| lines.collect())
 }
 
+/// Returns whether releases of OpenSSH may disagree about this file. In older ones, `ProxyJump
+/// none` also hides a later `ProxyCommand`.
+fn depends_on_the_release_of_ssh(config: &str) -> bool {
+    config.split_once("ProxyJump None").is_some_and(|(_, rest)| rest.contains("ProxyCommand nc"))
+}
+
+#[test]
+fn a_proxy_command_applies_after_proxy_jump_none_as_in_current_openssh() {
+    let directory = tempfile::tempdir().unwrap();
+    let issuer = Issuer::open_or_init(&directory.path().join("keys"), "local", nobody).unwrap();
+    issuer.ensure_operator(SystemTime::now()).unwrap();
+    let path = issuer.write_ssh_config(&[local_target("n1", 7101)]).unwrap();
+    let generated = fs::read_to_string(&path).unwrap();
+    let text = format!("Host n1\nProxyJump None\nProxyCommand nc %h %p\n{generated}");
+    assert!(depends_on_the_release_of_ssh(&text));
+    fs::write(&path, text).unwrap();
+    let endpoint = SshConfig::load(&path).unwrap().node("n1", None).unwrap().endpoint;
+    let proxy = endpoint.by_way_of.as_deref().map(format_proxy);
+    assert_eq!(proxy.as_deref(), Some("proxycommand nc %h %p"));
+}
+
 #[test]
 fn random_additions_are_read_as_ssh_reads_them_or_refused_with_their_line_number() {
     const FILES: u64 = 200;
@@ -88,6 +109,9 @@ fn random_additions_are_read_as_ssh_reads_them_or_refused_with_their_line_number
         let text =
             [random_additions(&mut random), generated.clone(), random_additions(&mut random)]
                 .join("\n");
+        if depends_on_the_release_of_ssh(&text) {
+            continue;
+        }
         fs::write(&path, &text).unwrap();
         let config = match SshConfig::load(&path) {
             Ok(config) => config,

@@ -82,12 +82,12 @@ mod tests {
 
     /// Releases from old to new, each with its newest cluster version.
     const RELEASES: [(&str, u16); 7] = [
-        ("0.6.0", 7),
-        ("0.6.0", 8),
-        ("0.7.0-rc1", 8),
-        ("0.7.0-rc2", 8),
         ("0.7.0", 8),
-        ("0.10.0", 8),
+        ("0.7.0", 9),
+        ("0.8.0-rc1", 9),
+        ("0.8.0-rc2", 9),
+        ("0.8.0", 9),
+        ("0.10.0", 9),
         ("1.0.0", 9),
     ];
 
@@ -114,6 +114,6 @@ mod tests {
 
     #[test]
     fn an_unsupported_release_is_always_replaced() {
-        assert!(!keeps(Choice::Finished, ("0.5.0", 6), ("0.7.0", 8)));
+        assert!(!keeps(Choice::Finished, ("0.6.0", 7), ("0.7.0", 8)));
     }
 }

@@ -17,14 +17,8 @@ use std::sync::LazyLock;
 static BUILD_MARKER: &str =
     concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-8;");
 
-/// The optional settings that this binary accepts. `paxos-ctl` 0.6.0 searches a binary for this
-/// string, and leaves every setting that it does not list out of the node's settings file.
-static CAPABILITIES: &str = "paxos-supports/1 live-settings store-limit autopilot history \
-                             log-file history-keep leader limits dials-out probes \
-                             tenant-names quota-metrics;";
-
 /// The oldest release whose nodes, sidecars and controller work together with this release.
-pub const OLDEST_RELEASE: &str = "0.6.0";
+pub const OLDEST_RELEASE: &str = "0.7.0";
 
 /// The prefix of the build marker.
 const MARKER_PREFIX: &str = "paxos-build/1 version=";
@@ -58,8 +52,7 @@ pub struct Build {
 }
 
 static OWN: LazyLock<Build> = LazyLock::new(|| {
-    // Use both strings at run time, so that the compiler cannot optimise them out of the binary.
-    black_box(CAPABILITIES);
+    // Use the string at run time, so that the compiler cannot optimise it out of the binary.
     Build::read(black_box(BUILD_MARKER).as_bytes()).expect("this binary's build marker is valid")
 });
 
@@ -122,10 +115,10 @@ mod tests {
 
     #[test]
     fn releases_are_compared_by_their_numbers() {
-        for old in ["0.1.0", "0.5.0", "0.5.12-rc1"] {
+        for old in ["0.1.0", "0.6.0", "0.6.12-rc1"] {
             assert!(is_too_old(old), "{old}");
         }
-        for supported in [OLDEST_RELEASE, "0.6.1", "0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
+        for supported in [OLDEST_RELEASE, "0.7.1", "0.10.0", "1.0.0", env!("CARGO_PKG_VERSION")] {
             assert!(!is_too_old(supported), "{supported}");
         }
     }

@@ -1,5 +1,5 @@
 //! Tests what `paxos-ctl` does with clusters of old releases. It refuses running nodes of a release
-//! before 0.6.0, and takes over the stopped data directories and the keys of any release.
+//! before 0.7.0, and takes over the stopped data directories and the keys of any release.
 //!
 //! The logs are the stored samples in `tests/library/`. Those have no keys, so [`OldCluster`]
 //! creates keys with `ssh-keygen`, in the layout of release 0.1.0.
@@ -15,7 +15,7 @@ use std::process::Command;
 use support::samples::with_pattern;
 use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, paxos_ctl, poll_until, run};
 
-const OLD_VERSION: &str = "0.5.0";
+const OLD_VERSION: &str = "0.6.0";
 
 /// Creates `keys`, a keys directory as release 0.1.0 wrote it, and installs the keys of node1. The
 /// bundle lists no root key, and serial numbers come from a counter.
@@ -181,13 +181,13 @@ fn a_directory_at_cluster_version_1_is_recovered_after_the_loss_of_its_quorum() 
 }
 
 #[test]
-fn running_nodes_before_0_6_0_are_refused_until_they_are_stopped() {
+fn running_nodes_before_0_7_0_are_refused_until_they_are_stopped() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     cluster.ssh("node1", "paxos put k before").expect(0);
     let old_binary = next_release::relabelled(&cluster, OLD_VERSION, 8);
     let refused = cluster.ctl(&["upgrade", "--yes", "--binary", old_binary.to_str().unwrap()]);
-    assert!(refused.expect(BAD_SETTINGS).output().contains("0.6.0 or later is needed"));
+    assert!(refused.expect(BAD_SETTINGS).output().contains("0.7.0 or later is needed"));
 
     // Leave the cluster as an upgrade to the old release would have left it.
     cluster.kill("node1");
@@ -212,7 +212,7 @@ fn running_nodes_before_0_6_0_are_refused_until_they_are_stopped() {
     let mut output = String::new();
     for refused in outputs.chain([cluster.keys(&["revoke", "person:alice"])]) {
         output = refused.expect(BAD_SETTINGS).output();
-        assert!(output.contains(&advice) && output.contains("upgrade to 0.6.0 first"), "{output}");
+        assert!(output.contains(&advice) && output.contains("upgrade to 0.7.0 first"), "{output}");
     }
     assert!(cluster.ctl(&["status"]).output().contains(&advice));
     assert_eq!(cluster.pid("node1"), pid);
@@ -235,9 +235,9 @@ fn a_new_cluster_starts_at_the_newest_version_of_its_binary() {
     };
     let too_old = next_release::relabelled(&cluster, OLD_VERSION, 7);
     fs::write(cluster.path("inventory.yaml"), with_binary(&too_old)).unwrap();
-    assert!(cluster.deploy().expect(BAD_SETTINGS).output().contains("0.6.0 or later is needed"));
+    assert!(cluster.deploy().expect(BAD_SETTINGS).output().contains("0.7.0 or later is needed"));
 
-    let up_to_7 = next_release::relabelled(&cluster, "0.6.0", 7);
+    let up_to_7 = next_release::relabelled(&cluster, "0.7.0", 7);
     let version = || cluster.status("node1").unwrap()["cluster_version"].clone();
     cluster.deploy_inventory(&with_binary(&up_to_7));
     assert_eq!(version(), 7);

@@ -34,8 +34,8 @@ use paxos_ssh_interface::command::words::recipe::EtcdSource;
 use paxos_ssh_interface::recipes::paced::Paced;
 use paxos_ssh_interface::recipes::{KvClient, txn};
 use paxos_ssh_interface::wire::client_request::{
-    ClientRequest, Detail, IMPORT_SOURCES_VERSION, ImportSize, ImportStep, Imported, KeyRange,
-    LeaseId, Op, OpResult, RangeRead, Request, Response, Txn,
+    ClientRequest, Detail, ImportSize, ImportStep, Imported, KeyRange, LeaseId, Op, OpResult,
+    RangeRead, Request, Response, Txn,
 };
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_interface::wire::rpc::mismatch;
@@ -122,12 +122,7 @@ async fn check_cluster(cluster: &dyn KvClient, size: ImportSize) -> Result<(), F
             let hint = "raise store_bytes_max, or import only a prefix";
             Err(Failure::new(Code::NoSpace, message, hint))
         }
-        Response::ImportRoom { cluster_version: IMPORT_SOURCES_VERSION.., .. } => Ok(()),
-        Response::ImportRoom { cluster_version, .. } => Err(Failure::new(
-            Code::ConditionFailed,
-            format!("nothing was written: cluster version {cluster_version} is too old"),
-            ctl_hint!("upgrade the nodes: see {}", "upgrade --help"),
-        )),
+        Response::ImportRoom { .. } => Ok(()),
         _ => Err(mismatch()),
     }
 }

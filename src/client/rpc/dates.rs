@@ -6,7 +6,7 @@
 //! process, for longer than the cluster remembers request ids.
 
 use super::RpcClient;
-use paxos_ssh_interface::wire::client_request::{ClientRequest, LATE_WRITES_VERSION};
+use paxos_ssh_interface::wire::client_request::ClientRequest;
 use paxos_ssh_interface::wire::rpc::ClusterTime;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -18,15 +18,14 @@ const TIME_AGE_MAX: Duration = Duration::from_secs(30);
 impl RpcClient {
     /// Returns a copy of `call` that carries the date stored in `sent_after`. If no earlier attempt
     /// has stored a date there, the time from the latest greeting is stored first. Waits up to
-    /// `limit` for the server's greeting. Returns `None` if no time is known, or if the server does
-    /// not accept dates.
+    /// `limit` for the server's greeting. Returns `None` if no time is known.
     pub(crate) async fn dated(
         &self,
         call: &ClientRequest,
         sent_after: &OnceLock<ClusterTime>,
         limit: Duration,
     ) -> Option<Box<ClientRequest>> {
-        if !self.supports_version(LATE_WRITES_VERSION, limit).await.ok()? {
+        if !self.is_greeted_within(limit).await {
             return None;
         }
         let greeting_time = self.shared.lock().time;
@@ -47,14 +46,13 @@ mod tests {
     use bytes::Bytes;
     use paxos_ssh_interface::transport::client::ChannelEvent;
     use paxos_ssh_interface::wire::client_request::{Condition, Request};
-    use paxos_ssh_interface::wire::frame::{FrameDecoder, HEADER_BYTES};
+    use paxos_ssh_interface::wire::frame::FrameDecoder;
     use paxos_ssh_interface::wire::rpc::{self, ClusterId};
     use tokio::sync::mpsc;
 
     /// A node that reports the date of each request that it gets, and never responds.
     #[derive(Clone)]
     struct Node {
-        version: u16,
         time: u64,
         dates: mpsc::Sender<Option<u64>>,
     }
@@ -77,9 +75,7 @@ mod tests {
         async fn open(&self, _limit: Duration) -> Result<Open, String> {
             let time = Some(ClusterTime(self.time));
             let greeting = rpc::greeting(Some(ClusterId(1)), Some(0), time);
-            let mut greeting = greeting.to_vec();
-            greeting[HEADER_BYTES..][..2].copy_from_slice(&self.version.to_be_bytes());
-            let client = RpcClient::start(self.clone(), self.clone()).greeted_by(&greeting.into());
+            let client = RpcClient::start(self.clone(), self.clone()).greeted_by(&greeting);
             Ok(Open { client, connection: None })
         }
 
@@ -89,10 +85,10 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_hedge_keeps_the_first_date_unless_its_node_is_too_old() {
+    async fn a_hedge_keeps_the_first_date() {
         let (dates, mut received) = mpsc::channel(8);
-        let node = |(version, time)| Node { version, time, dates: dates.clone() };
-        let cluster = Cluster::new([(8, 5), (7, 6), (8, 9)].map(node).into());
+        let node = |time| Node { time, dates: dates.clone() };
+        let cluster = Cluster::new([5, 6, 9].map(node).into());
         let delete = Request::Delete { key: "k".into(), condition: Condition::Always };
         let call = ClientRequest { request_id: Some("id".to_owned()), ..delete.into() };
         let three_attempts = async {
@@ -101,7 +97,7 @@ mod tests {
         };
         tokio::select! {
             result = cluster.send(&call, Duration::from_secs(4)) => panic!("{result:?}"),
-            dates = three_attempts => assert_eq!(dates, [Some(5), None, Some(5)]),
+            dates = three_attempts => assert_eq!(dates, [Some(5); 3]),
         }
     }
 
@@ -112,7 +108,7 @@ mod tests {
         let call = ClientRequest { request_id: Some("id".to_owned()), ..delete.into() };
         let first = OnceLock::new();
         for time in [5, 9] {
-            let cluster = Cluster::new(vec![Node { version: 8, time, dates: dates.clone() }]);
+            let cluster = Cluster::new(vec![Node { time, dates: dates.clone() }]);
             let sending = cluster.send_dated(&call, &first, Duration::from_secs(60));
             tokio::select! {
                 result = sending => panic!("{result:?}"),

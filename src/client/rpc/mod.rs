@@ -184,8 +184,8 @@ struct Shared {
     /// Writes directly to the SSH library's send queue. `None` for other transports.
     shortcut: Option<Shortcut>,
     alarm_moved: Notify,
-    /// The newest cluster version that the server supports, once its greeting has arrived.
-    greeted: watch::Sender<Option<u16>>,
+    /// Whether the server's greeting has arrived.
+    greeted: watch::Sender<bool>,
     closed: CancellationToken,
 }
 
@@ -403,15 +403,11 @@ impl RpcClient {
         self
     }
 
-    /// Returns whether the server supports the requests of cluster version `version`, waiting up to
-    /// `limit` for its greeting.
-    async fn supports_version(&self, version: u16, limit: Duration) -> Result<bool, RpcError> {
+    /// Waits up to `limit` for the server's greeting, and returns whether it has arrived.
+    async fn is_greeted_within(&self, limit: Duration) -> bool {
         let mut greeted = self.shared.greeted.subscribe();
-        let waiting = async { *greeted.wait_for(Option::is_some).await.ok()? };
-        match tokio::time::timeout(limit, self.shared.closed.run_until_cancelled(waiting)).await {
-            Ok(Some(Some(newest))) => Ok(version <= newest),
-            _ => Err(RpcError::NotSent("the node sent no greeting".to_owned())),
-        }
+        let waiting = self.shared.closed.run_until_cancelled(greeted.wait_for(|it| *it));
+        matches!(tokio::time::timeout(limit, waiting).await, Ok(Some(Ok(_))))
     }
 
     fn unconnected(shortcut: Option<Shortcut>) -> (RpcClient, mpsc::Receiver<RequestFrame>) {

@@ -125,7 +125,7 @@ pub(super) fn dispatch_responses(
                 shared.lock().cluster_id = rpc::greeted_cluster(&frame.body);
                 shared.lock().watches.is_offered = rpc::offers_push(&frame.body);
                 shared.lock().time = rpc::greeted_time(&frame.body).map(|it| (it, Instant::now()));
-                shared.greeted.send_replace(rpc::greeted_version(&frame.body));
+                shared.greeted.send_replace(true);
                 continue;
             }
             other => return Err(format!("the node sent a frame of kind {other:?}")),

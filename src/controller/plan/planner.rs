@@ -16,8 +16,6 @@ use crate::facts::found::{Facts, NodeFacts};
 use crate::facts::observe::faults::rolling_order;
 use crate::facts::state::GenesisDelivery;
 use crate::host::found::FileState;
-use paxos_ssh_interface::wire::build::SNAPSHOTS_VERSION;
-use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Plans a whole deployment, including permissions and sidecars. `only` limits it to some hosts.
@@ -123,9 +121,6 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
     plan.blockers.extend(super::data_loss::blockers(topology, facts, &names));
     plan.notes.extend(notes_on_members(topology, facts, &names));
     let mut changes = member_steps(topology, facts, &names);
-    if !changes.is_empty() {
-        plan.blockers.extend(fixed_members(facts));
-    }
 
     if plan.fatal_blocker().is_none() {
         let raise = if plan.blockers.is_empty() { first_raise(facts) } else { None };
@@ -140,19 +135,6 @@ fn with_access(topology: &Topology, facts: &Facts, access: &BTreeMap<&str, Acces
         plan.steps.extend(changes);
     }
     plan
-}
-
-/// Returns a blocker if the cluster version does not allow membership changes. A cluster whose
-/// nodes run release 0.6.0 can be at such a version. There is no blocker if the first deployment is
-/// unfinished, because that deployment raises the version itself.
-fn fixed_members(facts: &Facts) -> Option<Blocker> {
-    if facts.state.as_ref()?.raise_to.is_some() {
-        return None;
-    }
-    let version = facts.version.filter(|version| *version < SNAPSHOTS_VERSION)?;
-    let message = format!("the members cannot be changed at cluster version {version}");
-    let hint = "upgrade the nodes with the unchanged inventory first, which raises the version";
-    Some(Blocker::Refused(Failure::new(Code::BadSettings, message, hint)))
 }
 
 /// A node without a blocker.
@@ -545,17 +527,5 @@ pub(crate) mod tests {
             assert_eq!(plan.fatal_blocker(), Some(&blocker));
             assert!(blocker.hint().contains(hint), "{}", blocker.hint());
         }
-    }
-
-    #[test]
-    fn below_version_3_members_are_neither_added_nor_taken_away() {
-        let facts = settled(|f| {
-            f.state.as_mut().unwrap().nodes.remove(2);
-            f.version = Some(2);
-        });
-        let made = plan_nodes(&three_nodes(), &facts);
-        let fatal = made.fatal_blocker().expect("n3 cannot be added");
-        assert_eq!(fatal.to_string(), "the members cannot be changed at cluster version 2");
-        assert_eq!(made.steps, []);
     }
 }

@@ -3,7 +3,6 @@
 
 use super::access::{Change, Grants, changes};
 use super::blocker::Blocker;
-use super::first_raise::{first_raise, first_version};
 use super::step::{Action, Plan, SidecarAction, Step};
 use crate::desired::sidecars::{SIDECARS, SidecarSpec};
 use crate::facts::found::Facts;
@@ -15,7 +14,6 @@ use crate::host::sidecar::copies::{CLIENT_CA, CLIENT_CRL};
 use crate::host::sidecar::paths::TOKEN;
 use paxos_ssh_interface::files::yaml;
 use paxos_ssh_interface::transport::pki::rights::Rights;
-use paxos_ssh_interface::wire::build::SERVING_VERSION;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -34,7 +32,7 @@ pub(super) fn add_sidecars(specs: &[SidecarSpec], facts: &Facts, plan: &mut Plan
     plan.notes.extend(facts.unknown_sidecars.iter().cloned());
     for (observed, spec) in all {
         let first_step = plan.steps.len();
-        if let Some(Err(mut failure)) = spec.map(|spec| deploy(observed, spec, facts, plan)) {
+        if let Some(Err(mut failure)) = spec.map(|spec| deploy(observed, spec, plan)) {
             // If the error prevents a reduction of the sidecar's permissions, report that its old
             // certificates are still valid.
             let mut added = plan.steps.iter().skip(first_step).filter_map(Step::of_sidecar);
@@ -100,12 +98,7 @@ fn must_be_reinstalled(observed: &SidecarFacts, why: &str) -> Failure {
 }
 
 /// Adds the steps that bring one sidecar up to date. Some steps may be added despite an error.
-fn deploy(
-    observed: &SidecarFacts,
-    spec: &SidecarSpec,
-    facts: &Facts,
-    plan: &mut Plan,
-) -> Result<(), Failure> {
+fn deploy(observed: &SidecarFacts, spec: &SidecarSpec, plan: &mut Plan) -> Result<(), Failure> {
     let name = observed.sidecar.name();
     let paths = &observed.sidecar.paths;
     let refused = |why: &str| Err(must_be_reinstalled(observed, why));
@@ -123,12 +116,8 @@ fn deploy(
     // After an error such as an invalid TLS file, the sidecar is not restarted. The error is only
     // returned at the end, so that the plan still revokes the access of users who were removed from
     // the inventory.
-    let mut fault = found.fault(name);
-    let is_outdated = fault.is_none() && needs_program(observed, found.program.as_ref())?;
-    if is_outdated {
-        fault = nodes_must_be_ready(observed, facts).err();
-    }
-    let sends = is_outdated && fault.is_none();
+    let fault = found.fault(name);
+    let sends = fault.is_none() && needs_program(observed, found.program.as_ref())?;
     let starts = fault.is_none() && (found.pid.is_none() || sends || !found.is_current);
     // If an error prevents the restart, do not add permissions to the sidecar's certificate. The
     // sidecar keeps its old settings, so clients that the new settings exclude would get those
@@ -260,21 +249,6 @@ fn needs_program(observed: &SidecarFacts, sum: Option<&String>) -> Result<bool, 
         return Err(Failure::new(Code::BadSettings, message, "set paxos_binary to a newer binary"));
     }
     Ok(sum != Some(&program.sum) && observed.kept_binary.is_none())
-}
-
-/// Fails if the sidecar's binary is newer than the nodes' binaries, and needs a cluster version
-/// that the cluster will not reach. Nodes that are as new as the sidecar raise the version by
-/// themselves.
-fn nodes_must_be_ready(observed: &SidecarFacts, facts: &Facts) -> Result<(), Failure> {
-    let Some(version) = facts.version else { return Ok(()) };
-    let is_newer = observed.program.1.clone()?.cluster_versions.1 > first_version(facts);
-    if version >= SERVING_VERSION || !is_newer || first_raise(facts).is_some() {
-        return Ok(());
-    }
-    let name = observed.sidecar.name();
-    let message = format!("sidecar {name} needs cluster version {SERVING_VERSION}, not {version}");
-    let hint = "upgrade the nodes first, or give the sidecar's host their paxos_binary";
-    Err(Failure::new(Code::BadSettings, message, hint))
 }
 
 /// Plans a sidecar's removal. If its host is unreachable, its certificates are still revoked now,

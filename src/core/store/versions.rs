@@ -55,12 +55,9 @@ pub const BUDGET_VERSION: u16 = 5;
 /// A lease granted through a sidecar records which of the sidecar's users requested it.
 pub const TENANTS_VERSION: u16 = 6;
 
-/// The record of a completed import includes the addresses of the source store.
-pub const IMPORT_SOURCES_VERSION: u16 = 6;
-
 /// The lowest version at which a node accepts writes and queries. Every peer that a node connects
 /// to supports this version, so the node may raise the cluster to it without asking.
-pub const SERVING_VERSION: u16 = 7;
+pub const SERVING_VERSION: u16 = 8;
 
 /// The store refuses a delayed write if it may have dropped that write's request ID.
 pub const LATE_WRITES_VERSION: u16 = 8;

@@ -44,7 +44,6 @@ pub use paxos_ssh_core::store::txn::{
     Attach, Compare, Op, OpResult, Relation, Target, Txn, TxnResult,
 };
 use paxos_ssh_core::store::txn::{TXN_DEPTH_MAX, TxnError};
-pub use paxos_ssh_core::store::versions::{IMPORT_SOURCES_VERSION, LATE_WRITES_VERSION};
 
 /// A client's request, with an optional id that makes a write safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -85,11 +85,6 @@ pub fn greeting(cluster: Option<ClusterId>, flags: Option<u8>, time: Option<Clus
     out.into()
 }
 
-/// Returns the cluster version in the body of a greeting, or `None` if the body is too short.
-pub fn greeted_version(body: &[u8]) -> Option<u16> {
-    body.first_chunk().map(|bytes| u16::from_be_bytes(*bytes))
-}
-
 /// Returns the cluster ID in the body of a greeting, if there is one.
 pub fn greeted_cluster(body: &[u8]) -> Option<ClusterId> {
     let bytes = body.get(size_of::<u16>()..)?.first_chunk()?;
@@ -512,15 +507,14 @@ mod tests {
     fn a_greeting_has_a_fixed_layout() {
         let header = b"\0\0\0\x04\x01\x01";
         assert_eq!(greeting(None, None, None), [&header[..], &NEWEST.to_be_bytes()].concat());
-        assert_eq!(greeted_version(b""), None);
         for cluster in [None, Some(ClusterId(7))] {
             let body = greeting(cluster, None, None).slice(HEADER_BYTES..);
-            assert_eq!((greeted_version(&body), greeted_cluster(&body)), (Some(NEWEST), cluster));
+            assert_eq!(greeted_cluster(&body), cluster);
             assert!(!offers_push(&body));
             assert_eq!(greeted_time(&body), None);
             let time = Some(ClusterTime(9));
             let body = greeting(cluster, Some(OFFERS_PUSH), time).slice(HEADER_BYTES..);
-            assert_eq!((greeted_version(&body), greeted_cluster(&body)), (Some(NEWEST), cluster));
+            assert_eq!(greeted_cluster(&body), cluster);
             assert!(offers_push(&body));
             assert_eq!(greeted_time(&body), cluster.and(time));
         }

@@ -13,7 +13,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use support::samples::with_pattern;
-use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, paxos_ctl, poll_until, run};
+use support::{ALL_ROLES, Cluster, Quorums, free_port, paxos_ctl, poll_until, run};
 
 const OLD_VERSION: &str = "0.6.0";
 
@@ -145,7 +145,7 @@ impl OldCluster {
         assert_eq!(found["items"], expected["items"]);
         let next = expected["revision"].as_u64().unwrap() + 1;
         assert_eq!(self.json("put new value --ttl 1h")["revision"], next);
-        assert_eq!(self.0.paxos("node1", "status -o json").json()["cluster_version"], 7);
+        assert_eq!(self.0.paxos("node1", "status -o json").json()["cluster_version"], 8);
     }
 }
 
@@ -225,7 +225,7 @@ fn running_nodes_before_0_7_0_are_refused_until_they_are_stopped() {
 }
 
 #[test]
-fn a_new_cluster_starts_at_the_newest_version_of_its_binary() {
+fn a_new_cluster_needs_a_supported_binary_and_a_newer_one_does_not_raise_its_version() {
     let _permit = permit::ordinary();
     let cluster = Cluster::undeployed(vec!["node1"]);
     let inventory = support::inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
@@ -237,15 +237,12 @@ fn a_new_cluster_starts_at_the_newest_version_of_its_binary() {
     fs::write(cluster.path("inventory.yaml"), with_binary(&too_old)).unwrap();
     assert!(cluster.deploy().expect(BAD_SETTINGS).output().contains("0.7.0 or later is needed"));
 
-    let up_to_7 = next_release::relabelled(&cluster, "0.7.0", 7);
+    let up_to_8 = with_binary(paxos_ctl());
+    let up_to_9 = with_binary(&next_release::binary(&cluster));
     let version = || cluster.status("node1").unwrap()["cluster_version"].clone();
-    cluster.deploy_inventory(&with_binary(&up_to_7));
-    assert_eq!(version(), 7);
+    cluster.deploy_inventory(&up_to_8);
+    assert_eq!(version(), 8);
     // In an existing cluster, a newer binary does not raise the version.
-    cluster.deploy_inventory(&with_binary(paxos_ctl()));
-    assert_eq!(version(), 7);
-
-    cluster.ctl(&["destroy", "--confirm", CLUSTER]).expect(0);
-    cluster.deploy_inventory(&with_binary(paxos_ctl()));
+    cluster.deploy_inventory(&up_to_9);
     assert_eq!(version(), 8);
 }

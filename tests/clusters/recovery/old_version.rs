@@ -56,15 +56,15 @@ fn a_cluster_at_version_1_raises_itself_once_it_has_a_quorum() {
     assert_eq!(wait_for_version(&cluster, "node1", 1)["health"], "no_quorum");
     assert_eq!(cluster.paxos("node1", "get k --consistency local").expect(0).stdout(), "old\n");
     let refused = cluster.ssh("node1", "paxos put k lost --timeout 1s -o json").output();
-    assert!(refused.contains("no_quorum") && refused.contains("reach version 7"), "{refused}");
+    assert!(refused.contains("no_quorum") && refused.contains("reach version 8"), "{refused}");
 
     cluster.start_node("node2");
     cluster.paxos("node1", "lease grant 1h --timeout 30s").expect(0);
     cluster.start_node("node3");
-    wait_for_version(&cluster, "node3", 7);
+    wait_for_version(&cluster, "node3", 8);
     assert_eq!(cluster.paxos("node3", "get k --timeout 30s").expect(0).stdout(), "old\n");
     // A controller that raises the version step by step may have been overtaken.
-    assert_eq!(cluster.paxos("node3", "version raise 2 --timeout 30s").expect(0).stdout(), "7\n");
+    assert_eq!(cluster.paxos("node3", "version raise 2 --timeout 30s").expect(0).stdout(), "8\n");
 }
 
 #[test]
@@ -85,5 +85,5 @@ fn a_cluster_at_version_1_is_recovered_without_a_jump_of_its_revisions() {
     );
     let put = cluster.paxos("node1", "put k new -o json --timeout 30s").expect(0);
     assert_eq!(put.json()["revision"], 2);
-    wait_for_version(&cluster, "node1", 7);
+    wait_for_version(&cluster, "node1", 8);
 }

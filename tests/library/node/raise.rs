@@ -1,5 +1,5 @@
-//! Tests how a node without a store raises a cluster whose other nodes run release 0.6.0, and so
-//! do not raise it themselves. The test plays the leader, which is also the only learner.
+//! Tests how a node without a store raises a cluster whose other nodes do not raise it, as in a
+//! rolling upgrade. The test plays the leader, which is also the only learner.
 
 use crate::driver_fixture::{
     Pending, TestDriver, all_roles, driver_parts, genesis, identity, new_disk, write_event,
@@ -15,7 +15,7 @@ use paxos_ssh_core::store::command::SessionId;
 use paxos_ssh_core::store::operation::Operation;
 use paxos_ssh_core::store::outcome::{Outcome, Refusal};
 use paxos_ssh_server::formats::peer::envelope::PeerMessage;
-use paxos_ssh_server::formats::peer::store_call::{Found, StoreAnswer, StoreCall};
+use paxos_ssh_server::formats::peer::store_call::{StoreAnswer, StoreCall};
 use paxos_ssh_server::node::driver::Driver;
 use paxos_ssh_server::node::observe::status::Health;
 use paxos_ssh_server::node::state::events::{Event, RequestError};
@@ -110,22 +110,22 @@ impl Node {
 }
 
 fn raises(from: u16) -> Vec<Operation> {
-    (from + 1..=7).map(|to| Operation::RaiseVersion { to }).collect()
+    (from + 1..=8).map(|to| Operation::RaiseVersion { to }).collect()
 }
 
 #[test]
-fn a_node_raises_each_old_version_to_7_and_then_submits_the_held_writes_in_order() {
-    for version in 1..7 {
+fn a_node_raises_each_old_version_to_8_and_then_submits_the_held_writes_in_order() {
+    for version in 1..8 {
         let mut node = Node::start();
         let writes = [put("k", "first"), put("k", "second")];
         let _first = node.write(writes[0].clone(), 60 * SECOND);
         assert_eq!(node.health(), (Health::Degraded, false));
         node.respond_to_query(match version {
-            ..4 => Answer::Refused(Refusal::Version(version)),
+            ..7 => Answer::Refused(Refusal::Version(version)),
             _ => Answer::Passed { cluster_version: version },
         });
         assert_eq!(node.take_forwarded(), raises(version));
-        let outcomes: Vec<_> = (1..).zip((version + 1..=7).map(Outcome::ClusterVersion)).collect();
+        let outcomes: Vec<_> = (1..).zip((version + 1..=8).map(Outcome::ClusterVersion)).collect();
         node.report_outcomes(&outcomes);
         let _second = node.write(writes[1].clone(), 60 * SECOND);
         assert_eq!(node.take_forwarded(), writes);
@@ -136,7 +136,7 @@ fn a_node_raises_each_old_version_to_7_and_then_submits_the_held_writes_in_order
 #[test]
 fn a_node_writes_nothing_if_the_cluster_is_already_raised() {
     let mut node = Node::start();
-    node.respond_to_query(Answer::Passed { cluster_version: 7 });
+    node.respond_to_query(Answer::Passed { cluster_version: 8 });
     assert_eq!(node.health(), (Health::Healthy, true));
     assert_eq!(node.take_forwarded(), []);
 }
@@ -144,21 +144,10 @@ fn a_node_writes_nothing_if_the_cluster_is_already_raised() {
 #[test]
 fn raises_that_were_chosen_out_of_order_are_proposed_again() {
     let mut node = Node::start();
-    node.respond_to_query(Answer::Passed { cluster_version: 5 });
-    assert_eq!(node.take_forwarded(), raises(5));
-    node.report_outcomes(&[(2, Outcome::ClusterVersion(5)), (1, Outcome::ClusterVersion(6))]);
-    assert_eq!(node.take_forwarded(), raises(5));
-}
-
-/// A peer of 0.6.0 that has not dialled this node yet responds in the format of protocol 1.
-#[test]
-fn a_query_is_sent_again_after_a_response_in_the_format_of_a_listing() {
-    let mut node = Node::start();
-    let token = node.take_query();
-    let found = Found { ended: true, ..Found::default() };
-    node.handle(Event::StoreResponse(LEADER, StoreAnswer::Found { token, page: 0, found }));
-    node.advance(SECOND);
-    assert_eq!(node.take_query(), token);
+    node.respond_to_query(Answer::Passed { cluster_version: 6 });
+    assert_eq!(node.take_forwarded(), raises(6));
+    node.report_outcomes(&[(2, Outcome::ClusterVersion(6)), (1, Outcome::ClusterVersion(7))]);
+    assert_eq!(node.take_forwarded(), raises(6));
 }
 
 /// Clients would take the code `condition_failed` for the result of their own condition.
@@ -172,6 +161,6 @@ fn a_held_write_times_out_with_an_error_that_makes_clients_try_another_node() {
     let result = pending.take();
     let is_definite = |why: &String| why.ends_with("it was not applied");
     assert!(matches!(&result, Err(RequestError::NoQuorum(why)) if is_definite(why)), "{result:?}");
-    node.respond_to_query(Answer::Passed { cluster_version: 7 });
+    node.respond_to_query(Answer::Passed { cluster_version: 8 });
     assert_eq!(node.take_forwarded(), []);
 }

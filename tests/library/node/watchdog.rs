@@ -199,7 +199,7 @@ fn put() -> Operation {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_hung_main_thread_is_reported_until_it_recovers() {
     let node = Node::start();
-    let serves = |status: &Value| status["state"] == "leader" && status["cluster_version"] == 7;
+    let serves = |status: &Value| status["state"] == "leader" && status["cluster_version"] == 8;
     let (code, healthy) = node.wait_for_status("the node leads and serves", serves).await;
     assert_eq!(
         (code, &healthy["stalled"], &healthy["health"]),

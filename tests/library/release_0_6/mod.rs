@@ -12,7 +12,6 @@ use paxos_ssh_controller::keys::signers::nobody as no_passphrase_prompt;
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_core::store::Store;
 use paxos_ssh_core::store::leases::holders::Visibility;
-use paxos_ssh_core::store::operation::Operation;
 use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_core::store::versions::SERVING_VERSION;
 use paxos_ssh_interface::wire::build::CLUSTER_VERSIONS;
@@ -192,13 +191,9 @@ fn a_node_of_each_version_raises_itself_and_continues() {
     for sample in single_nodes() {
         let directory = data_directory(&sample.folder);
         let mut node = StoredNode::start(directory.path(), CLUSTER);
-        // No request is needed, and the node leaves the later versions to the operator.
+        // No request is needed.
         (0..1_000).for_each(|_| node.tick());
         assert_eq!(node.driver.store().unwrap().cluster_version(), SERVING_VERSION);
-        for to in SERVING_VERSION + 1..=NEWEST_VERSION {
-            let raised = node.write(None, Operation::RaiseVersion { to });
-            assert_eq!(raised, Outcome::ClusterVersion(to));
-        }
         let store = node.driver.store().unwrap();
         sample.assert_keys(store);
         sample.assert_leases(store);

@@ -6,7 +6,7 @@
 //!
 //! After an upgrade, the operator therefore decides when to raise the version. A new cluster has no
 //! earlier binary to roll back to, so its first complete deployment raises the version
-//! automatically. Nodes raise a cluster below version 7 to that version by themselves, possibly at
+//! automatically. Nodes raise a cluster below version 8 to that version by themselves, possibly at
 //! the same time as the controller.
 
 use crate::apply::nodes::NodeManager;

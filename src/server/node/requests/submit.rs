@@ -26,7 +26,6 @@ use paxos_ssh_core::store::operation::{Command, Operation};
 use paxos_ssh_core::store::outcome::code::OutcomeCode;
 use paxos_ssh_core::store::outcome::{Outcome, Refusal};
 use paxos_ssh_core::store::request::Request;
-use paxos_ssh_core::store::versions::LATE_WRITES_VERSION;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -275,8 +274,7 @@ impl ProposalQueue {
         let operation = waiting.write.operation.clone();
         // The leader proposes an exclusive write only after the previous one has been applied.
         let is_exclusive = waiting.demand.fills_window();
-        let supports_sent_after = node.applied.writable_version() >= LATE_WRITES_VERSION;
-        let sent_after = if supports_sent_after { waiting.write.sent_after } else { None };
+        let sent_after = waiting.write.sent_after;
         let sequence = match waiting.sequence {
             Some(sequence) if !planted!(RetryIsNew) => sequence,
             _ => self.session.issue(),

@@ -497,19 +497,15 @@ impl Applied {
         self.shown_version = self.shown_version.max(version);
     }
 
-    /// Returns the highest cluster version that this node knows of, from the log or from a peer.
-    /// All nodes support writes in the format of that version.
-    #[inline]
-    pub(crate) fn writable_version(&self) -> u16 {
-        self.cluster_version.max(self.shown_version)
-    }
-
     /// Returns whether this node may serve writes and queries. A node with a store must have
     /// applied the entry that raised the cluster version to `SERVING_VERSION`, because it serves
     /// queries from that store.
     #[inline]
     pub(crate) fn is_raised(&self) -> bool {
-        let version = self.store.as_ref().map_or(self.writable_version(), Store::cluster_version);
+        let version = match &self.store {
+            Some(store) => store.cluster_version(),
+            None => self.cluster_version.max(self.shown_version),
+        };
         version >= SERVING_VERSION
     }
 

@@ -10,6 +10,7 @@ use crate::world::params::NEWEST_VERSION;
 use crate::world::tcp::links;
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_core::store::command::VALUE_BYTES_MAX;
+use paxos_ssh_core::store::versions::SERVING_VERSION;
 use std::collections::{BTreeSet, HashSet};
 use std::mem::discriminant;
 
@@ -35,7 +36,9 @@ pub fn every_dimension_is_drawn() {
     assert_covers(0, 2, &|plan| plan.cluster.separate_learners);
     assert_covers(1, 5, &|plan| plan.cluster.phase1);
     assert_covers(1, 5, &|plan| plan.cluster.phase2);
-    assert_covers(7, NEWEST_VERSION.into(), &|plan| plan.cluster.version.into());
+    assert_covers(SERVING_VERSION.into(), NEWEST_VERSION.into(), &|plan| {
+        plan.cluster.version.into()
+    });
     assert_covers(0, 4, &|Plan { cluster, .. }| {
         links(cluster.size()).map(|link| cluster.round_trip(link).div_ceil(100)).max().unwrap_or(0)
     });

@@ -476,15 +476,6 @@ impl Results {
                 self.last = Some(RetryReason::Unserved(failure.message));
             }
             Code::Denied | Code::NoSpace => self.refusal = Some(failure),
-            // The cluster version is too low for this request. For a write, wait for the late
-            // attempts, which may still succeed. For a read, the last arm returns the error at
-            // once, so that the caller has time left to fall back to a request that the cluster
-            // supports.
-            _ if matches!(failure.reason, Some(Reason::Deploying | Reason::Version))
-                && task.call.writes() =>
-            {
-                self.refusal = Some(failure);
-            }
             _ => return Some(Err(failure)),
         }
         None

@@ -300,8 +300,8 @@ fn write_json(page: &mut String) {
     page.push_str(
         "\n## JSON\n\n`-o json` prints one object on a line. `ok` says whether the request \
          succeeded; if not, `error` has the code, a message and a hint. Some errors also have a \
-         `reason`, which names a special case of the code: `deploying`, `replaced`, \
-         `rate_limited`, `behind` or `version`. Durations end in `_seconds`, ids are strings. \
+         `reason`, which names a special case of the code: `replaced`, \
+         `rate_limited` or `behind`. Durations end in `_seconds`, ids are strings. \
          A key or value that is not UTF-8 appears as `key_base64` or `value_base64`. \
          Fields may be added.\n\n```text\n",
     );

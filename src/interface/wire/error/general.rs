@@ -1,9 +1,8 @@
 //! Converts between specific error codes and broad ones.
 //!
 //! Some formats carry only the *general* code, such as `ConditionFailed`, and not the *exact* code,
-//! such as `Compacted`. The start of the message then tells the cases apart. Clients of release
-//! 0.6.0 also rely on the start of the message, so these prefixes must not change, even if the rest
-//! of a message is reworded.
+//! such as `Compacted`. The start of the message then tells the cases apart. Released clients
+//! rely on these prefixes, so they must not change, even if the rest of a message is reworded.
 
 use super::{Code, Failure};
 use std::borrow::Cow;

@@ -1,6 +1,6 @@
 //! Types used in [`HostState`](super::HostState) to describe file comparisons and port conflicts.
 
-use paxos_ssh_interface::wire::build::{Build, OLDEST_RELEASE, SERVING_VERSION};
+use paxos_ssh_interface::wire::build::Build;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -26,14 +26,6 @@ pub struct OtherBinary {
 }
 
 impl OtherBinary {
-    /// The default for `HostState::other_binary`, if a host's response lacks that field. The
-    /// response comes from the installed binary itself, and every release after [`OLDEST_RELEASE`]
-    /// sends the field. A binary that omits it is therefore assumed to be of that oldest release.
-    pub(crate) fn of_oldest_release() -> Option<OtherBinary> {
-        let cluster_versions = (1, SERVING_VERSION);
-        Some(OtherBinary { version: OLDEST_RELEASE.to_owned(), cluster_versions })
-    }
-
     pub(crate) fn build(&self) -> Build {
         Build { version: self.version.clone(), cluster_versions: self.cluster_versions }
     }

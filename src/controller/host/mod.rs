@@ -100,6 +100,8 @@ pub mod names {
     pub const PID: &str = "paxos.pid";
     /// Checksums of the files that the node was last started with. See [`started`](super::started).
     pub const STARTED: &str = "started";
+    /// The agent that the controller uploads if the installed binary is too old to be the agent.
+    pub(crate) const TEMPORARY_AGENT: &str = ".paxos.agent";
     /// The controller's lock; see [`lock`](crate::host::lock).
     pub const LOCK: &str = "controller.lock";
 
@@ -328,7 +330,6 @@ pub struct HostState {
     /// How the node's executable compares with the desired executable.
     pub executable: FileState,
     /// The installed executable, if it differs from the desired one.
-    #[serde(default = "OtherBinary::of_oldest_release")]
     pub other_binary: Option<OtherBinary>,
     /// The node's public key in OpenSSH format, if the node has a key.
     pub node_key: Option<String>,

@@ -17,7 +17,7 @@ use paxos_ssh_interface::files::home_path;
 use paxos_ssh_interface::wire::error::Failure;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The protocol version of this build. Increase it for any change that an older build would
 /// misinterpret.
@@ -136,7 +136,7 @@ pub enum Call {
     /// Complete a key rotation by replacing the node's key with its next key.
     SettleNodeKey(NodePaths),
     /// Perform an operation on a sidecar, the proxy that runs on an application's host. The
-    /// variant's name is not serialised, as the agent of 0.6.0 expects.
+    /// variant's name is not serialised, as installed agents expect.
     #[serde(untagged)]
     Sidecar(Box<SidecarCall>),
 }
@@ -171,52 +171,6 @@ impl Call {
             Call::Sidecar(call) => return ((&call.paths).into(), "manage it on its host".into()),
         };
         (paths.into(), what.into())
-    }
-
-    /// Returns a copy of the call with `~/` expanded to `home`, or `None` if the node's directory
-    /// does not start with `~/`.
-    ///
-    /// The agent of release 0.1.0 does not expand `~/` itself. That agent still runs on a host
-    /// until a deployment replaces the host's binary.
-    pub(crate) fn resolved(&self, home: &Path) -> Option<Call> {
-        let expand = |path: &Path| path.strip_prefix("~").ok().map(|below| home.join(below));
-        let (service, _) = self.subject();
-        let directory = expand(&service.directory())?;
-        let mut call = self.clone();
-        if let Call::Adopt { executable, .. } = &mut call
-            && let Some(path) = expand(executable)
-        {
-            *executable = path;
-        }
-        call.paths_mut()?.directory = directory;
-        Some(call)
-    }
-
-    fn paths_mut(&mut self) -> Option<&mut NodePaths> {
-        match self {
-            Call::Find { paths, .. }
-            | Call::EnsureNodeKey { paths, .. }
-            | Call::Receive { paths, .. }
-            | Call::ReceivePart { paths, .. }
-            | Call::Adopt { paths, .. }
-            | Call::Start(paths)
-            | Call::Halt(paths, _)
-            | Call::LogTail(paths, _)
-            | Call::Acquire(paths, _)
-            | Call::Renew(paths)
-            | Call::Release(paths)
-            | Call::Remove(paths)
-            | Call::Probe(paths)
-            | Call::Listen { paths, .. }
-            | Call::Unlisten(paths)
-            | Call::Dial { paths, .. }
-            | Call::Reload(paths)
-            | Call::Status(paths)
-            | Call::Survey(paths)
-            | Call::NextNodeKey { paths, .. }
-            | Call::SettleNodeKey(paths) => Some(paths),
-            Call::Sidecar(_) => None,
-        }
     }
 
     /// Returns whether the call can take long enough to be shown in the progress display.
@@ -373,6 +327,7 @@ pub const SIDECAR_AGENT: &str = "become-sidecar-agent";
 mod tests {
     use super::*;
     use serde_json::{json, to_value};
+    use std::path::Path;
 
     /// Serialised field names must not change, because an older agent closes the connection if it
     /// does not find a field under the expected name.
@@ -419,20 +374,5 @@ mod tests {
         let first = &to_value(&sent).unwrap()["Found"]["held"][0];
         assert_eq!(first["process"], json!([0, "no such address"]));
         assert_eq!(Reply::decode(sent), reply);
-    }
-
-    #[test]
-    fn paths_in_the_home_directory_can_be_sent_whole() {
-        let home = Path::new("/users/ana");
-        let there = |directory: &str| NodePaths::in_test(Path::new(directory));
-        assert_eq!(Call::Start(there("/srv/n1")).resolved(home), None);
-        let whole = Call::Start(there("/users/ana/n1"));
-        assert_eq!(Call::Start(there("~/n1")).resolved(home), Some(whole));
-        let adopt = |directory: &str, executable: &str| Call::Adopt {
-            paths: there(directory),
-            executable: executable.into(),
-        };
-        let whole = adopt("/users/ana/n1", "/users/ana/n1/paxos");
-        assert_eq!(adopt("~/n1", "~/n1/paxos").resolved(home), Some(whole));
     }
 }

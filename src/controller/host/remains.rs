@@ -37,8 +37,7 @@ pub struct Remains {
     /// from the log.
     ///
     /// To reuse the encoding of votes, [`known_chosen`] packs the two into a vote, as its value and
-    /// its slot. Older releases either omit `members` or set the slot to 0.
-    #[serde(default)]
+    /// its slot. `None` if the log is empty.
     pub members: Option<ByteBuf>,
     /// The end of the chosen prefix: all slots up to and including this one are chosen.
     pub chosen: u64,
@@ -47,8 +46,7 @@ pub struct Remains {
     /// The slots above `chosen` for which the node knows the chosen entry.
     pub learned: Vec<u64>,
     /// The node's encoded votes for the slots above `chosen`. For a slot in `learned`, the list
-    /// holds the chosen entry instead, wrapped in a vote by [`known_chosen`]. Older versions omit
-    /// these chosen entries.
+    /// holds the chosen entry instead, wrapped in a vote by [`known_chosen`].
     pub votes: Vec<ByteBuf>,
     /// The slots whose votes were omitted from `votes` because of the size limit.
     pub left_out: Vec<u64>,

@@ -40,9 +40,8 @@ impl Sums {
     fn now(paths: &NodePaths) -> io::Result<Sums> {
         let mut keys = names::KEY_FILES.map(in_keys).to_vec();
         let logins = names::LOGIN_FILES.map(in_keys);
-        // The login files (the lists of Unix accounts and user CAs) are optional, and older
-        // controllers left them out of the checksum. Leave them out too if both are empty or
-        // missing, so that a checksum recorded by an older controller still matches.
+        // The login files (the lists of Unix accounts and user CAs) are optional. They count
+        // only if one of them has contents, as in the checksums that are recorded on hosts.
         if sum(paths, &logins)? != sum_of([Vec::new(), Vec::new()]) {
             keys.extend(logins);
         }
@@ -94,10 +93,7 @@ pub fn note_keys(paths: &NodePaths) -> io::Result<()> {
 pub fn outdated(paths: &NodePaths) -> io::Result<Outdated> {
     let Some(recorded) = Sums::recorded(paths)? else { return Ok(Outdated::default()) };
     let now = Sums::now(paths)?;
-    // The first release recorded the checksum of the whole settings file, so accept that too.
-    let is_same = recorded.settings == now.settings
-        || recorded.settings == sum(paths, &[names::SETTINGS.to_owned()])?;
-    Ok(Outdated { settings: !is_same, keys: recorded.keys != now.keys })
+    Ok(Outdated { settings: recorded.settings != now.settings, keys: recorded.keys != now.keys })
 }
 
 /// Returns a checksum of the settings that require a restart. If the file is invalid, returns the
@@ -199,9 +195,5 @@ mod tests {
             write(more);
             assert_eq!(outdated(&paths).unwrap().settings, expected, "{more}");
         }
-        write("log_level: debug\n");
-        let whole = sum(&paths, &[names::SETTINGS.to_owned()]).unwrap();
-        Sums { settings: whole, ..Sums::now(&paths).unwrap() }.write(&paths).unwrap();
-        assert!(!outdated(&paths).unwrap().settings, "recorded by the first release");
     }
 }

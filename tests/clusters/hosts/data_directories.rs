@@ -39,14 +39,14 @@ fn undeployed(nodes: &[&'static str], connection: &str) -> Cluster {
 }
 
 /// Deploys the nodes with this `ansible_connection`, and writes a key.
-fn deploy(nodes: &[&'static str], connection: &str) -> Cluster {
+pub(super) fn deploy(nodes: &[&'static str], connection: &str) -> Cluster {
     let cluster = undeployed(nodes, connection);
     ctl(&cluster, &["deploy", "--yes"]).expect(0);
     cluster.paxos("node1", "put key value").expect(0);
     cluster
 }
 
-fn ctl(cluster: &Cluster, args: &[&str]) -> CommandOutput {
+pub(super) fn ctl(cluster: &Cluster, args: &[&str]) -> CommandOutput {
     let path = format!("{}:{}", cluster.path("bin").display(), std::env::var("PATH").unwrap());
     run(cluster.ctl_command(args).env("PATH", path).env("HOME", cluster.path("")), b"")
 }

@@ -15,6 +15,7 @@
 mod busy_bastion;
 mod clients;
 mod data_directories;
+mod old_agents;
 mod record;
 mod transports;
 

@@ -43,6 +43,7 @@ use crate::keys::issued::Target;
 use crate::keys::nodes::NODE_KEY;
 use decision::PreparedRecovery;
 pub use inspect::inspect_survivors;
+use paxos_ssh_interface::wire::build::is_too_old;
 use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use paxos_ssh_server::formats::log::recovery_file::{decode_recovery, encode_recovery};
 use serde::Serialize;
@@ -291,7 +292,20 @@ impl<'a> Recovery<'a> {
         if moves(node) {
             install_settings(cluster, node, &settings(cluster, Some(&self.state), node)?)?;
         }
+        self.replace_unsupported_binary(node)?;
         cluster.host.start(&NodePaths::of(node))?;
+        Ok(())
+    }
+
+    /// Installs the binary that a deployment would install, if the node's binary is too old.
+    fn replace_unsupported_binary(&self, node: &NodeSpec) -> Result<(), Failure> {
+        let host = &self.cluster.host;
+        let paths = NodePaths::of(node);
+        let wanted = self.cluster.executable(Some(&self.state), node);
+        let found = host.find(&paths, &Wanted { executable: Some(&wanted), files: &[] })?;
+        if found.other_binary.is_some_and(|installed| is_too_old(&installed.version)) {
+            host.receive_executable(&paths, &wanted)?;
+        }
         Ok(())
     }
 

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 /// The range of log entries that a survivor has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct LogExtent {
-    /// The first slot in the log, or 0 if the node runs an older release that does not report it.
+    /// The first slot in the log, or 0 if the log is empty.
     first: u64,
     /// The last slot that the node knows to be chosen.
     pub(super) chosen: u64,

@@ -23,7 +23,7 @@ use paxos_ssh_core::paxos::message::{Payload, Vote};
 use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use paxos_ssh_server::formats::log::recovery_file::{decode_vote, encode_vote};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::error::Error;
 
 /// A planned recovery, with statistics for the operator. The recovery is called unsafe because it
@@ -41,8 +41,8 @@ pub struct Decision {
 }
 
 /// Returns `state` with the newest membership found in `held`, the summaries of the nodes' logs.
-/// The logs are more reliable than the controller's state file. Older versions omit the membership
-/// from their summaries. If no summary has it, `state` is returned unchanged.
+/// The logs are more reliable than the controller's state file. If no summary has a membership,
+/// `state` is returned unchanged.
 pub fn as_logged(state: &ClusterState, held: &BTreeMap<String, Remains>) -> ClusterState {
     newest_logged(held).map_or_else(|| state.clone(), |newest| state.with_members(&newest))
 }
@@ -202,27 +202,8 @@ fn source_log<'a>(
                  slot {slot}; use --from {name}"
             ));
         }
-        if let Some(slot) = unreported_chosen_slot(remains, base)? {
-            return Err(ctl_hint!(
-                "{name} knows what was chosen in slot {slot} and {from} does not, but the binary \
-                 of {name} is too old to report it: start it with the binary that matches this \
-                 paxos-ctl ({}), then recover again",
-                "deploy"
-            ));
-        }
     }
     Ok(base)
-}
-
-/// Finds a chosen slot whose entry the recovery would lose. Older versions report which slots are
-/// chosen, but not their entries. Such a slot in a survivor's summary (`remains`) is lost unless
-/// the source node (`base`) also knows the chosen entry.
-fn unreported_chosen_slot(remains: &Remains, base: &Remains) -> Result<Option<u64>, String> {
-    let reported: BTreeSet<u64> =
-        votes_of(remains)?.filter(is_known_chosen).map(|vote| vote.slot.0).collect();
-    let is_known =
-        |slot: &u64| *slot <= base.chosen || base.learned.contains(slot) || reported.contains(slot);
-    Ok(remains.learned.iter().find(|slot| !is_known(slot)).copied())
 }
 
 fn votes_of(remains: &Remains) -> Result<impl Iterator<Item = Vote<Bytes>>, String> {
@@ -380,18 +361,10 @@ mod tests {
         let votes = [known(4, b"applied"), known(5, b"chosen"), known(7, b"far"), known(8, b"own")];
         let n2 = Remains { learned: vec![4, 5, 7, 8], ..remains(2, 3, &votes) };
         let n1 = Remains { learned: vec![8], last: 8, ..n1 };
-        let all = survivors(&[("n1", n1.clone()), ("n2", n2.clone())]);
+        let all = survivors(&[("n1", n1), ("n2", n2)]);
         let decision = decide(&state(), &all, "n1", &lost(&["n3"])).unwrap();
         assert_eq!(decision.recovery.votes, [known(5, b"chosen"), known(7, b"far")]);
         assert_eq!((decision.taken_over, decision.empty), (1, 0), "the other slots are known");
-
-        // An older version reports which slots are chosen, but not their entries.
-        let silent = |learned| Remains { learned, last: 8, ..remains(2, 3, &[vote(5, 1, b"x")]) };
-        let all = survivors(&[("n1", n1.clone()), ("n2", silent(vec![4, 5]))]);
-        let why = decide(&state(), &all, "n1", &lost(&["n3"])).unwrap_err();
-        assert!(why.contains("n2 knows what was chosen in slot 5"), "{why}");
-        let all = survivors(&[("n1", n1), ("n2", silent(vec![4, 8]))]);
-        assert!(decide(&state(), &all, "n1", &lost(&["n3"])).is_ok(), "n1 knows it as well");
     }
 
     #[test]

@@ -42,17 +42,26 @@ pub(crate) mod trial_login;
 use super::error::HostError;
 use super::interface::Host;
 use super::lock::RENEW_EVERY;
+use super::names;
 use super::protocol::{Answer, Call, Hello, PROTOCOL, Reply};
 use super::service::Service;
 use local::LocalHost;
 use paxos_ssh_interface::wire::agent_frame::{read_frame, write_frame};
 use paxos_ssh_interface::wire::build::Build;
 use rustix::fs::Mode;
+use std::fs;
 use std::io::{self, Read, Write};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 
 pub use super::protocol::AGENT;
+
+/// Deletes the running binary if the controller has uploaded it only for this session.
+fn delete_if_temporary() -> io::Result<()> {
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    if program.ends_with(names::TEMPORARY_AGENT) { fs::remove_file(program) } else { Ok(()) }
+}
 
 /// Reads calls from `input` and writes the responses to `output`, until `input` is closed.
 ///
@@ -62,6 +71,7 @@ pub fn serve(mut input: impl Read, mut output: impl Write) -> io::Result<()> {
     // Override the umask of the login shell or sudo, so that files get the mode requested at
     // creation.
     rustix::process::umask(Mode::WGRP | Mode::WOTH);
+    delete_if_temporary()?;
     write_frame(&mut output, &Hello { protocol: PROTOCOL, version: Build::own().version.clone() })?;
     let agent = Agent::default();
     std::thread::scope(|threads| {

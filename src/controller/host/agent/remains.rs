@@ -3,16 +3,19 @@
 //!
 //! The node's own binary reads the whole log in a child process, without changing it. The child
 //! does not need root, and runs as the node's account, which owns the log. Reading takes about as
-//! long as starting the node.
+//! long as starting the node. If the node's binary is too old, the agent's binary reads the log.
 
 use crate::host::error::HostError;
+use crate::host::executable::describe;
 use crate::host::reach::pipe::{StderrCollector, TimedReader};
 use crate::host::wait::poll_until;
 use crate::host::{NodePaths, names, system};
 use paxos_ssh_interface::wire::agent_frame::read_frame;
+use paxos_ssh_interface::wire::build::is_too_old;
 use serde::de::DeserializeOwned;
 use std::io;
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -42,13 +45,13 @@ pub(crate) fn survey<T: DeserializeOwned>(
 ) -> Result<T, HostError> {
     let failed = |reason: String| {
         let hint = format!(
-            "stop the node if it is running; if its binary is older than paxos-ctl, use the \
-             matching version of paxos-ctl; add {} to --lost only if its log is damaged",
+            "stop the node if it is running; add {} to --lost only if its log is damaged",
             paths.node
         );
         HostError::new(paths, "read its write-ahead log", reason, hint)
     };
-    let mut command = Command::new(paths.executable());
+    let program = log_reader(paths);
+    let mut command = Command::new(&program);
     command.arg(subcommand).arg(paths.path(names::SETTINGS));
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let account = system::account_of(&paths.layout).map_err(|error| failed(error.to_string()))?;
@@ -58,8 +61,18 @@ pub(crate) fn survey<T: DeserializeOwned>(
     }
     let child = command
         .spawn()
-        .map_err(|error| failed(format!("cannot run {}: {error}", paths.executable().display())))?;
+        .map_err(|error| failed(format!("cannot run {}: {error}", program.display())))?;
     read_response(child, READ_TIMEOUT).map_err(failed)
+}
+
+/// Returns the binary that reads the node's log.
+fn log_reader(paths: &NodePaths) -> PathBuf {
+    let installed = paths.executable();
+    if describe(&installed).is_some_and(|binary| is_too_old(&binary.version)) {
+        // Unlike the agent's path, this link also works after a temporary agent has deleted itself.
+        return PathBuf::from("/proc/self/exe");
+    }
+    installed
 }
 
 /// Waits up to `limit` for the child's response, and then kills the child.

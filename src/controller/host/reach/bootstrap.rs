@@ -81,7 +81,7 @@ if [ "$become" = yes ] && [ "$(id -u)" -ne 0 ]; then
   if fault=$(run true 2>&1); then fault=; else fault="${fault:-sudo failed}"; fi;
 fi;
 say ""; say "paxos-landing 1";
-say "$(uname -s)"; say "$(uname -m)"; say "$(id -un)"; say "$(flat "$HOME")";
+say "$(uname -s)"; say "$(uname -m)"; say "$(id -un)";
 say "$(flat "$fault")";
 found=;
 for path in "$@"; do
@@ -150,8 +150,6 @@ pub struct Machine {
     pub architecture: String,
     /// The account that logged in.
     pub user: String,
-    /// The login account's home directory.
-    pub home: PathBuf,
 }
 
 pub(crate) enum LoginError {
@@ -213,7 +211,7 @@ impl Bootstrap {
             let system = line()?;
             let architecture = line()?;
             let user = line()?;
-            let machine = Machine { system, architecture, user, home: line()?.into() };
+            let machine = Machine { system, architecture, user };
             Ok((machine, line()?, line()?))
         };
         let greeted = greet();
@@ -400,7 +398,6 @@ impl Bootstrap {
         // The command `run` carries the subcommand in the field for the size.
         let command = format!("run {subcommand} - {}\n", executable.display());
         self.ssh.architecture = Some(self.machine.architecture);
-        self.ssh.home = Some(self.machine.home).filter(|home| home.is_absolute());
         match self.ssh.send(command.as_bytes()) {
             Ok(()) => Ok(self.ssh),
             Err(error) => Err(self.ssh.explain(&error)),

@@ -11,7 +11,7 @@
 //!
 //! * An unknown host key is never accepted automatically.
 //! * `ssh` never prompts the operator in the middle of a `paxos-ctl` command.
-//! * Inspecting a host never changes it.
+//! * Inspecting a host leaves it unchanged.
 //! * Every wait has a timeout.
 //!
 //! The operator's machine must have `ssh` installed, and runs one `ssh` process for each host.

@@ -14,7 +14,6 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io::{self, Write};
-use std::path::PathBuf;
 use std::process::{Child, ChildStdin};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
@@ -42,8 +41,6 @@ pub(crate) struct RemoteProcess {
     /// Whether an SSH host has responded yet. Until it has, any error output comes from `ssh`
     /// itself.
     pub(crate) responded: bool,
-    /// The login account's home directory on an SSH host.
-    pub(crate) home: Option<PathBuf>,
     /// The output of `uname -m` on an SSH host.
     pub(super) architecture: Option<String>,
 }
@@ -122,7 +119,6 @@ impl RemoteProcess {
             output,
             stderr_tail,
             responded: false,
-            home: None,
             architecture: None,
         })
     }

@@ -3,6 +3,10 @@
 //! The remote end of a session is normally the *agent*: a `paxos` process on the host that executes
 //! the controller's calls. If an SSH host does not have the `paxos` binary yet, the remote end is a
 //! bootstrap shell script that can install it. In a pod, the image always provides the binary.
+//!
+//! The controller never calls an agent of a release that it does not support. It uploads its own
+//! binary as a *temporary agent* instead, which deletes its file as soon as it runs. The installed
+//! binary stays until a deployment or a recovery replaces it.
 
 use super::bootstrap::{Bootstrap, LoginError, unreadable};
 use super::connect_error::ConnectError;
@@ -16,8 +20,9 @@ use crate::host::service::Service;
 use crate::host::sidecar::call::Task;
 use crate::host::wait::poll_until;
 use crate::host::watch::Watched;
-use crate::host::{names, system};
+use crate::host::{names, release, system};
 use paxos_ssh_interface::wire::agent_frame::read_frame;
+use paxos_ssh_interface::wire::build::{OLDEST_RELEASE, is_too_old};
 use rand::RngExt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -65,20 +70,39 @@ impl Session {
             Destination::Host(login) => login,
             // A pod has no bootstrap shell to fall back on, so fail if the agent does not start.
             Destination::Pod(pod) => {
-                return Ok(Session::Agent(greet(RemoteProcess::at_pod(pod, &pod.agent())?)??));
+                return greet(RemoteProcess::at_pod(pod, &pod.agent())?)?.into_session();
             }
         };
         let private = !service.is_system_wide();
         let mut bootstrap = log_in(login, private, agents)?;
         if let Some(executable) = bootstrap.found.take() {
             match greet(bootstrap.become_agent(&executable, agent_subcommand(service))?)? {
-                Ok(agent) => return Ok(Session::Agent(agent)),
+                Greeting::Ready(agent) => return Ok(Session::Agent(agent)),
+                Greeting::TooOld(_) => {
+                    let bootstrap = log_in(login, private, &[])?;
+                    return Session::with_temporary_agent(bootstrap, service, &executable);
+                }
                 // Treat a binary that cannot run (because it is truncated or built for another
                 // architecture) as missing. The next deployment replaces it.
-                Err(_) => bootstrap = log_in(login, private, &[])?,
+                Greeting::Unusable(_) => bootstrap = log_in(login, private, &[])?,
             }
         }
         Ok(Session::Shell(Box::new(bootstrap)))
+    }
+
+    /// Uploads the running binary next to the `installed` one, and starts it as the agent.
+    fn with_temporary_agent(
+        mut bootstrap: Bootstrap,
+        service: Service<'_>,
+        installed: &Path,
+    ) -> Result<Session, ConnectError> {
+        let own = std::env::current_exe();
+        let own = own.map_err(|error| unreadable(Path::new("paxos-ctl"), &error))?;
+        let source = release::for_architecture(&own, Some(&bootstrap.machine.architecture));
+        let (digest, _) = binary_info(&source).map_err(|error| unreadable(&source, &error))?;
+        let executable = installed.with_file_name(names::TEMPORARY_AGENT);
+        bootstrap.put(&source, &digest, &executable, |_, _| ())?;
+        greet(bootstrap.become_agent(&executable, agent_subcommand(service))?)?.into_session()
     }
 
     /// Returns the output of `uname -m` on the host, or `None` for a pod.
@@ -127,7 +151,7 @@ impl Session {
         bootstrap
             .put(source, &digest, &executable, |sent, total| watched.sent(&name, sent, total))?;
         let agent = bootstrap.become_agent(&executable, agent_subcommand(service))?;
-        *session = Some(Session::Agent(greet(agent)??));
+        *session = Some(greet(agent)?.into_session()?);
         Ok(executable)
     }
 
@@ -147,8 +171,7 @@ impl Session {
     ) -> Result<Option<Reply>, HostError> {
         let Some(Session::Agent(agent)) = session else { return Ok(None) };
         let limit = timeout_for(call);
-        let resolved = agent.home.as_deref().and_then(|home| call.resolved(home));
-        let response: io::Result<Answer> = agent.exchange(resolved.as_ref().unwrap_or(call), limit);
+        let response: io::Result<Answer> = agent.exchange(call, limit);
         let (service, what) = call.subject();
         match response {
             Ok(response) => Ok(Some(Reply::decode(response.into_result(service)?))),
@@ -211,14 +234,35 @@ pub(super) fn log_in(
     logged_in.ok_or_else(|| rejected.expect("at least one login was attempted"))
 }
 
-/// Reads the agent's `Hello`. Returns `Ok(Err(_))` if the executable did not start as an agent.
-/// Returns `Err(_)` after a timeout, or if the agent uses a different protocol version.
-fn greet(
-    mut agent: RemoteProcess,
-) -> Result<Result<Box<RemoteProcess>, ConnectError>, ConnectError> {
+/// The result of starting an executable as the agent.
+enum Greeting {
+    Ready(Box<RemoteProcess>),
+    /// The agent is of this release, which is no longer supported.
+    TooOld(String),
+    /// The executable did not start as an agent.
+    Unusable(ConnectError),
+}
+
+impl Greeting {
+    fn into_session(self) -> Result<Session, ConnectError> {
+        match self {
+            Greeting::Ready(agent) => Ok(Session::Agent(agent)),
+            Greeting::TooOld(version) => Err(ConnectError::new(
+                format!("its binary is release {version}, but {OLDEST_RELEASE} or later is needed"),
+                format!("upgrade to {OLDEST_RELEASE} first, with the paxos-ctl of that release"),
+            )),
+            Greeting::Unusable(error) => Err(error),
+        }
+    }
+}
+
+/// Reads the agent's `Hello`. Fails after a timeout, or if the agent uses a different protocol
+/// version.
+fn greet(mut agent: RemoteProcess) -> Result<Greeting, ConnectError> {
     let deadline = Instant::now() + QUICK_CALL_TIMEOUT;
     match read_frame(|into| agent.output.read_exact(into, deadline)) {
-        Ok(Hello { protocol: PROTOCOL, .. }) => Ok(Ok(Box::new(agent))),
+        Ok(Hello { version, .. }) if is_too_old(&version) => Ok(Greeting::TooOld(version)),
+        Ok(Hello { protocol: PROTOCOL, .. }) => Ok(Greeting::Ready(Box::new(agent))),
         Ok(Hello { protocol, version }) => {
             let reason = format!(
                 "the host has paxos {version}, which uses agent protocol {protocol}, but this \
@@ -228,7 +272,7 @@ fn greet(
         }
         // The agent may just be slow, so a timeout must not be treated as a missing binary.
         Err(error) if error.kind() == io::ErrorKind::TimedOut => Err(agent.explain(&error)),
-        Err(error) => Ok(Err(agent.explain(&error))),
+        Err(error) => Ok(Greeting::Unusable(agent.explain(&error))),
     }
 }
 

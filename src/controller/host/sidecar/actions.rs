@@ -111,7 +111,6 @@ fn inspect(paths: &SidecarPaths, setup: Option<&Setup>) -> io::Result<SidecarSta
     let report = pid.and_then(|_| Report::of(paths));
     let mut state =
         SidecarState { pid, report, key: public_key(paths)?, ..lifecycle::read_settings(paths)? };
-    state.supports_stop = true;
     state.supports_log = true;
     state.installed_clusters = installed::clusters().into_iter().map(|it| it.name).collect();
     let recorded = copies::recorded(paths)?;

@@ -91,7 +91,6 @@ pub struct SidecarState {
     /// The SHA-256 checksum of the installed binary, in hexadecimal.
     pub(crate) program: Option<String>,
     /// The version of the installed binary.
-    #[serde(default = "OtherBinary::of_oldest_release")]
     pub(crate) binary: Option<OtherBinary>,
     pub(crate) pid: Option<u32>,
     /// Whether the sidecar runs the installed binary with the `Setup` given in the request.
@@ -119,11 +118,8 @@ pub struct SidecarState {
     /// The names of all clusters that are installed on the host, which the host's `paxos` command
     /// can connect to.
     pub installed_clusters: Vec<String>,
-    /// Always true after an inspection. The field exists for `paxos-ctl` 0.6.0, which refuses to
-    /// stop a sidecar unless the agent sets it.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) supports_stop: bool,
-    /// Whether the agent that inspected the sidecar understands `Task::Log`.
+    /// Always true after an inspection. `paxos-ctl` 0.7.0 reads it to explain why it could not get
+    /// a sidecar's log.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) supports_log: bool,
 }
@@ -194,11 +190,10 @@ mod tests {
             "group_record": {"group": "apps", "settings": "s"},
             "sources": {"ca": "/etc/ca.pem"},
             "ca_warnings": [{"message": "m", "refuses_all": true}],
-            "report": {"serial": 7, "tls_checksums": {"ca": 9}},
-            "supports_stop": true
+            "report": {"serial": 7, "tls_checksums": {"ca": 9}}
         }"##;
         let state: SidecarState = serde_json::from_str(sample).unwrap();
-        assert_eq!((state.group(), state.supports_stop), (Some("apps"), true));
+        assert_eq!(state.group(), Some("apps"));
         assert_eq!(state.sources.unwrap()["ca"].to_str(), Some("/etc/ca.pem"));
         assert!(state.ca_warnings[0].refuses_all);
         let report = state.report.unwrap();

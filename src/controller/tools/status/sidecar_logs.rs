@@ -54,23 +54,17 @@ impl SidecarLog {
     }
 
     /// Returns the end of the log. Fails with [`Code::NotFound`] if reading cannot succeed until
-    /// the operator deploys or upgrades the sidecar.
+    /// the operator deploys the sidecar.
     pub fn last_lines(&self, lines: usize) -> Result<Vec<String>, Failure> {
         let failure = match self.execute(Task::Log(lines)) {
             Ok(found) => return Ok(found.log),
             Err(failure) => failure,
         };
-        let (reason, hint) = match self.execute(Task::Look(None)) {
-            Ok(found) if found.settings.is_none() => {
-                ("is not installed", ctl_hint!("install it: {}", "deploy"))
-            }
-            Ok(found) if !found.supports_log => {
-                ("is too old to send its log", ctl_hint!("upgrade it: {}", "upgrade"))
-            }
-            _ => return Err(failure),
-        };
-        let message = format!("{} {reason}", self.sidecar.key_name());
-        Err(Failure::new(Code::NotFound, message, hint))
+        if !self.execute(Task::Look(None)).is_ok_and(|found| found.settings.is_none()) {
+            return Err(failure);
+        }
+        let message = format!("{} is not installed", self.sidecar.key_name());
+        Err(Failure::new(Code::NotFound, message, ctl_hint!("install it: {}", "deploy")))
     }
 
     fn read_window(&self, lines: usize) -> Result<Vec<String>, Failure> {

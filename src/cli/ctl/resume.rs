@@ -74,7 +74,7 @@ fn complete(
         Operation::ResumeKeys(goal) => keys.resume(goal, false),
         // If the trust bundle already contains the revocation, this only delivers the bundle.
         Operation::Revoke { target, reason, request } => {
-            keys.revoke(&target, &reason, request, false, &given.desired.people)
+            keys.revoke(&target, &reason, Some(request), false, &given.desired.people)
         }
         Operation::Renew(args) => keys.renew_again(&args),
     }

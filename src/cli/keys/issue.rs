@@ -249,7 +249,7 @@ fn deliver_revocation(
     let operation = Operation::Revoke {
         target: format!("person:{name}"),
         reason: REASON.to_owned(),
-        request: Some(request.to_owned()),
+        request: request.to_owned(),
     };
     let cause = RevocationCause { reason: REASON, request: Some(request) };
     resumable(cluster, &operation, format, |on_step| {

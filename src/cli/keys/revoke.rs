@@ -193,7 +193,7 @@ impl KeysCommand<'_> {
         let operation = Operation::Revoke {
             target: what.to_owned(),
             reason: reason.to_owned(),
-            request: Some(request.clone()),
+            request: request.clone(),
         };
         let (revoked, delivered) =
             self.run(&operation, |keys, on_step| keys.revoke(&target, cause, take_over, on_step))?;

@@ -83,57 +83,6 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
 
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
-fn interrupted_runs_of_the_first_release_are_resumed() {
-    let _permit = permit::ordinary();
-    let cluster = undeployed_cluster();
-    let ctl = Controller::new(&cluster);
-    resume_deployment_of_first_release(&ctl);
-    resume_restart_of_first_release(&ctl);
-}
-
-/// The stored journal is from a `deploy` that was killed while installing node2. The test kills the
-/// current `paxos-ctl` at the same step, and converts its files to the first release's format.
-fn resume_deployment_of_first_release(ctl: &Controller) {
-    const INSTALL_NODE2: usize = 7;
-    assert!(ctl.kill_at_step(&["deploy", "--yes"], INSTALL_NODE2), "the deployment finished");
-    let state_file = ctl.keys.join("state.yaml");
-    let state = fs::read_to_string(&state_file).unwrap();
-    let lines = state.lines().filter(|line| !line.starts_with("raise_to"));
-    let old_state: String = lines.map(|line| format!("{line}\n")).collect();
-    let top_level = old_state.lines().filter(|line| line.starts_with(char::is_alphabetic));
-    let fields: Vec<&str> = top_level.filter_map(|line| Some(line.split_once(':')?.0)).collect();
-    let known = ["version", "cluster", "cluster_id", "window", "phase1", "phase2", "nodes"];
-    assert_eq!(fields, known, "the first release wrote no other field");
-    fs::write(&state_file, &old_state).unwrap();
-    let runs = ctl.keys.join("runs");
-    fs::remove_dir_all(&runs).unwrap();
-    fs::create_dir(&runs).unwrap();
-    let journal = include_str!("first_release/deployment.jsonl");
-    fs::write(runs.join("20261201T080000.000001Z.jsonl"), journal).unwrap();
-
-    ctl.run(&["resume", "--yes"]).expect(0);
-    ctl.assert_converged(THIS_VERSION);
-    // Forming the cluster a second time would give the voters new generations.
-    let generations = |state: &str| -> Vec<String> {
-        state.lines().filter(|line| line.contains("generation")).map(str::to_owned).collect()
-    };
-    assert_eq!(generations(&fs::read_to_string(&state_file).unwrap()), generations(&old_state));
-}
-
-/// The stored journal is from a `restart` that was killed at node2.
-fn resume_restart_of_first_release(ctl: &Controller) {
-    let run_id = "20261201T090000.000001Z";
-    let journal = include_str!("first_release/restart.jsonl");
-    fs::write(ctl.keys.join(format!("runs/{run_id}.jsonl")), journal).unwrap();
-    let resumed = ctl.run(&["resume", run_id, "--yes", "-o", "json"]).expect(0);
-    let mut restarted: Vec<String> =
-        serde_json::from_value(resumed.json()["restarted"].clone()).unwrap();
-    restarted.sort();
-    assert_eq!(restarted, ["node2", "node3"]);
-}
-
-#[test]
-#[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
 fn a_killed_upgrade_is_resumed_and_rolled_back() {
     const UPGRADE_STEPS: usize = 4;
     let _permit = permit::ordinary();
@@ -179,45 +128,39 @@ fn a_restore_that_is_resumed_before_an_election_writes_its_revocations_to_the_lo
     sh(&cluster, "paxos snapshot save > second && grep -q 'name departed-user' second").expect(0);
 }
 
-/// Returns the journal that a run would have left if it had been killed in this step (counted from
-/// 1). Journals are only appended to, and each step has two lines after the run's first line.
-fn killed_in_step(journal: &str, step: usize) -> String {
-    journal.split_inclusive('\n').take(2 * step).collect()
-}
-
-/// The test kills the current `paxos-ctl`, and replaces its journal with the one that release 0.6.0
-/// had written by the same step.
+/// The test kills the current `paxos-ctl`, and replaces its journal with the one that release 0.7.0
+/// left when it was killed at the same step.
 #[test]
-fn a_killed_deployment_of_release_0_6_is_resumed() {
+fn a_killed_deployment_of_release_0_7_is_resumed() {
     const JOURNAL: &str =
-        include_str!("../../library/release_0_6/keys/runs/20270105T135445.727960Z.jsonl");
+        include_str!("../../library/release_0_7/keys/runs/20270109T115230.426090Z.jsonl");
     const INSTALL_NODE2: usize = 7;
     let _permit = permit::ordinary();
     let cluster = undeployed_cluster();
     let ctl = Controller::new(&cluster);
     assert!(ctl.kill_at_step(&["deploy", "--yes"], INSTALL_NODE2), "the deployment finished");
-    fs::write(ctl.journals().pop().unwrap(), killed_in_step(JOURNAL, INSTALL_NODE2)).unwrap();
+    fs::write(ctl.journals().pop().unwrap(), JOURNAL).unwrap();
     ctl.run(&["resume", "--yes"]).expect(0);
     ctl.assert_converged(THIS_VERSION);
 }
 
-/// Release 0.6.0 wrote the stored journal. It had restarted node1, and was killed at node3.
+/// Release 0.7.0 wrote the stored journal. It had restarted node2, and was killed at node3.
 #[test]
-fn a_killed_restart_of_release_0_6_is_resumed() {
+fn a_killed_restart_of_release_0_7_is_resumed() {
     const JOURNAL: &str =
-        include_str!("../../library/release_0_6/keys/runs/20270105T135521.203133Z.jsonl");
+        include_str!("../../library/release_0_7/keys/runs/20270109T115237.354048Z.jsonl");
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
     let ctl = Controller::new(&cluster);
-    let pid = cluster.pid("node1");
+    let pid = cluster.pid("node2");
     // The copy replaces the deployment's journal, so it is the newest run whatever the date is.
     fs::write(ctl.journals().pop().unwrap(), JOURNAL).unwrap();
     let resumed = ctl.run(&["resume", "--yes", "-o", "json"]).expect(0);
     let mut restarted: Vec<String> =
         serde_json::from_value(resumed.json()["restarted"].clone()).unwrap();
     restarted.sort();
-    assert_eq!(restarted, ["node2", "node3"]);
-    assert_eq!(cluster.pid("node1"), pid);
+    assert_eq!(restarted, ["node1", "node3"]);
+    assert_eq!(cluster.pid("node2"), pid);
 }
 
 #[test]

@@ -87,9 +87,8 @@ pub enum Operation {
     Revoke {
         target: String,
         reason: String,
-        /// An ID that stays the same when the command is resumed. Journals of older releases lack
-        /// it.
-        request: Option<String>,
+        /// An ID that stays the same when the command is resumed.
+        request: String,
     },
     /// Renews the certificates that are due. Holds the arguments of `keys renew`.
     Renew(Vec<String>),
@@ -153,7 +152,7 @@ impl Operation {
             Self::ResumeKeys(Goal::Done) => Vec::new(),
             Self::ResumeKeys(goal) => vec![goal.name().into()],
             Self::Revoke { target, reason, request } => {
-                [target, reason].into_iter().chain(request).cloned().collect()
+                vec![target.clone(), reason.clone(), request.clone()]
             }
         }
     }
@@ -168,12 +167,10 @@ impl Operation {
         let revision = flags.find_map(|number| number.parse().ok());
         Ok(match run.verb.as_str() {
             "deploy" => Self::Deploy(DeployOptions::resumed(&run.words)),
-            // If the journal lacks the binary's path, fall back to a deployment, which installs the
-            // binary that the state file records.
-            "upgrade" => match path(1) {
-                Some(binary) => Self::Upgrade { program: arg(0), binary },
-                None => Self::Deploy(DeployOptions::resumed(&[])),
-            },
+            "upgrade" => {
+                let binary = path(1).ok_or_else(|| missing("binary path"))?;
+                Self::Upgrade { program: arg(0), binary }
+            }
             "rollback" => Self::Rollback { program: arg(0), binary: path(1) },
             "raise" => Self::Raise(arg(0).parse().ok()),
             "scale" => Self::Scale(arg(0).parse().map_err(|_| missing("voter count"))?),
@@ -208,7 +205,8 @@ impl Operation {
             "keys rollback" => Self::UndoRotation { epoch: arg(0).parse().ok() },
             "keys resume" => Self::ResumeKeys(Goal::named(&arg(0)).unwrap_or(Goal::Done)),
             "keys revoke" => {
-                Self::Revoke { target: arg(0), reason: arg(1), request: run.words.get(2).cloned() }
+                let request = run.words.get(2).cloned().ok_or_else(|| missing("request id"))?;
+                Self::Revoke { target: arg(0), reason: arg(1), request }
             }
             RENEW => Self::Renew(run.words.clone()),
             // `keys repair` also delivers the newest keys, and ends a rotation.
@@ -319,14 +317,15 @@ mod tests {
         check(UndoRotation { epoch }, "keys rollback", &["4"]);
         check(ResumeKeys(goal), "keys resume", &["learned"]);
         check(ResumeKeys(Goal::Done), "keys resume", &[]);
-        let revoke = Revoke { target: "bob".into(), reason: "".into(), request: Some("7".into()) };
+        let revoke = Revoke { target: "bob".into(), reason: "".into(), request: "7".into() };
         check(revoke, "keys revoke", &["bob", "", "7"]);
         check(Renew(owned(&["--person=bob"])), "keys renew", &["--person=bob"]);
     }
 
     #[test]
     fn a_run_without_its_arguments_or_of_another_verb_is_refused() {
-        for verb in ["scale", "restore", "recover", "keys rotate", "stop"] {
+        for verb in ["upgrade", "scale", "restore", "recover", "keys rotate", "keys revoke", "stop"]
+        {
             assert!(read(verb, &[]).is_err(), "{verb}");
         }
     }

@@ -3,7 +3,6 @@
 use paxos_ssh_interface::files::yaml;
 use paxos_ssh_server::etcd::ports::Listen;
 use serde::Deserialize;
-use std::collections::BTreeMap;
 
 /// Part of a sidecar's settings file. Each field has the name of its setting.
 #[derive(Debug, Default, Deserialize)]
@@ -19,18 +18,9 @@ pub(crate) struct PortSettings {
 }
 
 impl PortSettings {
-    /// Parses a settings file as YAML, like the sidecar does.
-    ///
-    /// If the file is invalid, this falls back to parsing each line separately. A running sidecar
-    /// keeps its ports open after a manual edit breaks the file, so `status` and `plan` should
-    /// still show those ports.
+    /// Parses a settings file as YAML, like the sidecar does. An invalid file has no settings.
     pub(crate) fn parse(settings: &str) -> PortSettings {
-        yaml::deserialize(settings).unwrap_or_else(|_| {
-            let parse_line = |line| yaml::deserialize::<BTreeMap<String, String>>(line).ok();
-            let entries: serde_json::Value =
-                settings.lines().filter_map(parse_line).flatten().collect();
-            serde_json::from_value(entries).unwrap_or_default()
-        })
+        yaml::deserialize(settings).unwrap_or_default()
     }
 
     /// Returns two texts for display: the ports that do not use TLS, and who may connect to them.
@@ -52,12 +42,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unencrypted_port_is_found_in_any_yaml_style_and_in_a_damaged_file() {
+    fn an_unencrypted_port_is_found_in_any_yaml_style() {
         for text in [
             "etcd_listen: \"URL\"\netcd_auth: \"none\"\netcd_trust_network: \"10.0.0.0/8\"\n",
             "etcd_listen: 'URL'\netcd_auth: none # open\netcd_trust_network:\n  10.0.0.0/8\n",
             "{etcd_listen: 'URL', etcd_auth: none, etcd_trust_network: 10.0.0.0/8, access: group}",
-            "etcd_listen: URL\nbroken: [\netcd_auth: none\netcd_trust_network: 10.0.0.0/8\n",
         ] {
             let settings = PortSettings::parse(&text.replace("URL", "http://10.0.0.1:2379"));
             let (ports, who) = settings.plain_ports().expect(text);

@@ -39,12 +39,11 @@ spec:
             description: "{{ $value | humanizePercentage }} of the requests to {{ $labels.cluster }} are failing with server-side errors."
             runbook_url: docs/runbooks.md#paxosrequestsfailing
         # Only the leader hears from all nodes, so its figure is used. Some clusters have a margin of 0 by
-        # design, so there must also be a fault. Nodes up to version 0.4 report no configured margin.
+        # design, so there must also be a fault.
         - alert: PaxosQuorumAtRisk
           expr: >-
             min by (cluster) (paxos_quorum_margin <= 0 and paxos_is_leader == 1
-            and (paxos_quorum_margin < paxos_quorum_margin_configured or paxos_acceptors_missing > 0
-            or (paxos_members_up < paxos_members unless paxos_quorum_margin_configured)))
+            and (paxos_quorum_margin < paxos_quorum_margin_configured or paxos_acceptors_missing > 0))
           for: 10m
           labels: {severity: critical}
           annotations:

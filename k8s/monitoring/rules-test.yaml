@@ -111,6 +111,7 @@ tests:
       - {series: 'paxos_members{cluster="c",node="node1"}', values: '3x60'}
       - {series: 'paxos_members_up{cluster="c",node="node1"}', values: '2x60'}
       - {series: 'paxos_quorum_margin{cluster="c",node="node1"}', values: '0x60'}
+      - {series: 'paxos_quorum_margin_configured{cluster="c",node="node1"}', values: '1x60'}
       - {series: 'paxos_is_leader{cluster="c",node="node1"}', values: '1x60'}
       - {series: 'paxos_peer_up{cluster="c",node="node1",peer="node2"}', values: '1x60'}
       - {series: 'paxos_peer_up{cluster="c",node="node1",peer="node3"}', values: '0x60'}
@@ -119,6 +120,7 @@ tests:
       - {series: 'paxos_members{cluster="all",node="node1"}', values: '3x60'}
       - {series: 'paxos_members_up{cluster="all",node="node1"}', values: '3x60'}
       - {series: 'paxos_quorum_margin{cluster="all",node="node1"}', values: '0x60'}
+      - {series: 'paxos_quorum_margin_configured{cluster="all",node="node1"}', values: '0x60'}
       - {series: 'paxos_is_leader{cluster="all",node="node1"}', values: '1x60'}
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}

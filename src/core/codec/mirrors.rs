@@ -11,8 +11,7 @@
 //! Variants are encoded by name and fields by position, so fields must not be reordered.
 //!
 //! Cluster versions 5 and 6 added fields at the end of some types. Such a field is omitted from the
-//! encoding if it is empty. Older versions cannot decode these fields, so clear them before
-//! encoding a message for an older receiver.
+//! encoding if it is empty.
 
 use crate::store::command::Condition;
 use crate::store::events::{Event, Events, Poll, Position};

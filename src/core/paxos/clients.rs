@@ -8,8 +8,7 @@
 //!
 //! At first, the leader sends a client every regular heartbeat. The client then confirms that it
 //! follows this leader, by putting the leader's ballot in the `hears` field of its acknowledgement.
-//! From then on, it gets only about one heartbeat per second. Older releases need every heartbeat
-//! to consider the leader alive. They never send the confirmation, so their rate is never reduced.
+//! From then on, it gets only about one heartbeat per second.
 //!
 //! With fewer heartbeats, a client takes longer to notice a change of leader. A client that cannot
 //! reach the new leader may keep sending requests to the old leader for two seconds. If the old

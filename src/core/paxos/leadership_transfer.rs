@@ -24,8 +24,7 @@
 //! In two cases, the leader skips the heartbeat round and relies on the successor's pre-vote alone:
 //!
 //! * The leader is *outpaced*: the successor has reported much higher bandwidth. The round would
-//!   take seconds on the leader's saturated links. (Old releases take over without a pre-vote, but
-//!   they do not report bandwidth, so this case never applies to them.)
+//!   take seconds on the leader's saturated links.
 //! * The leader cannot commit anything, because both its disk and some of its links have failed. A
 //!   transfer cannot make this worse, and the successor may reach more acceptors.
 //!

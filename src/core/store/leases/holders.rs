@@ -86,8 +86,7 @@ impl LeaseHolder {
 /// How much a client may see about lease holders.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Visibility {
-    /// The client sees nothing, because it runs an older release that cannot decode this
-    /// information.
+    /// The client sees nothing, because it has no permissions or its request needs no holders.
     #[default]
     Nothing,
     /// The client sees a holder's name if it may read all keys of the lease. The scope is the set

@@ -125,8 +125,6 @@ pub enum What {
     /// The node's acceptor has lost promises or votes from its log, and stops voting.
     Fenced,
     /// The autopilot (optional automatic replacement of failed nodes) replaces a dead acceptor.
-    /// Older releases cannot parse this event. They encounter it only if the operator has enabled
-    /// the autopilot.
     Autopilot,
 }
 

@@ -204,7 +204,7 @@ fn parse_batch_request(line: &[u8], timeout: Duration) -> Result<ParsedCommand, 
 
 /// An optional prefix for a command sent over SSH. It tells the node to run the command only if the
 /// node has a quorum. Otherwise, the command fails at once with the exit status for `no_quorum`,
-/// and prints nothing. Older nodes reject the prefix.
+/// and prints nothing.
 pub const IF_QUORUM: &[u8] = b"paxos-if-quorum ";
 
 /// The response to the `IF_QUORUM` prefix from a node that has a quorum. The node writes it to

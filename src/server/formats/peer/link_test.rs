@@ -1,5 +1,5 @@
 //! The messages with which a node measures its incoming bandwidth from a peer. The node requests a
-//! number of padding bytes, and times the response. This requires version 7 of the peer protocol.
+//! number of padding bytes, and times the response.
 
 use paxos_ssh_core::codec::{DecodeError, encode, split};
 

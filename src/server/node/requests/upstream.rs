@@ -472,8 +472,7 @@ impl Upstream {
     }
 
     fn on_found(&mut self, token: u64, found: Found, proposals: &mut ProposalQueue) {
-        // A peer that runs release 0.6.0 also responds to a query with `Found`, until it has
-        // learned this node's protocol version. The query then stays pending, and is sent again.
+        // Ignore a page that a faulty peer sends in response to a query.
         let is_page = |waiting: &Forwarded| matches!(waiting.wanted, Wanted::Page { .. });
         if self.lookups.get(&token).is_some_and(|it| is_page(it))
             && let Some(Wanted::Page { reply, linearizable, .. }) =

@@ -2,7 +2,7 @@
 
 use super::checksum::Checksums;
 use super::found::{FileState, OtherBinary};
-use super::process::ps;
+use super::process::without_proc;
 use super::protocol::Digest;
 use paxos_ssh_interface::wire::build::Build;
 use std::collections::HashMap;
@@ -69,13 +69,13 @@ pub(crate) fn compare(
     // Check the running process too. An interrupted deployment may have installed the new file
     // without restarting the node.
     if same
-        && ps::IS_NEEDED
+        && without_proc::IS_NEEDED
         && let Some(pid) = running
     {
         // Without `/proc`, the process's executable cannot be read. Assume that it is the installed
-        // file if the process started after the file was written. Allow one second for rounding by
-        // `ps`.
-        let process_age = ps::find(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
+        // file if the process started after the file was written. Allow one second for rounding.
+        let process_age =
+            without_proc::find(pid).map(|it| it.age.saturating_sub(Duration::from_secs(1)));
         same = process_age <= fs::metadata(installed)?.modified()?.elapsed().ok();
     } else if same && let Some(pid) = running {
         let running_file = PathBuf::from(format!("/proc/{pid}/exe"));

@@ -7,7 +7,7 @@
 //! through the pidfd. Where pidfds are unavailable (macOS, and Linux before 5.3), the check is made
 //! immediately before the signal is sent.
 
-pub(super) mod ps;
+pub(super) mod without_proc;
 
 use super::system;
 use super::wait::{becomes_true, poll_until};
@@ -106,8 +106,8 @@ impl Identity {
     /// A zombie does not match, because `/proc` shows no executable for it. For another user's
     /// process, only the command line is visible, so only the command line is checked.
     pub fn is_process(&self, pid: u32) -> bool {
-        if ps::IS_NEEDED {
-            return ps::find(pid).is_some_and(|it| {
+        if without_proc::IS_NEEDED {
+            return without_proc::find(pid).is_some_and(|it| {
                 self.is_program(it.program()) && self.has_settings_arg(&it.args)
             });
         }
@@ -213,10 +213,10 @@ pub(crate) fn start_time(pid: u32) -> Option<u64> {
     Some(stat(pid)?.starttime)
 }
 
-/// Returns the pids of all processes. Without `/proc`, returns only the `paxos` processes.
+/// Returns the pids of all processes.
 pub(crate) fn pids() -> Option<impl Iterator<Item = u32>> {
-    if ps::IS_NEEDED {
-        return Some(ps::paxos_pids()?.into_iter());
+    if without_proc::IS_NEEDED {
+        return Some(without_proc::pids()?.into_iter());
     }
     let entries = fs::read_dir("/proc").ok()?.flatten();
     let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -247,8 +247,8 @@ fn command_line(pid: u32) -> io::Result<Vec<u8>> {
 /// Returns the NUL-separated arguments of a process, waiting briefly if it is in the middle of
 /// `exec`. Returns `None` if the process has exited.
 fn args_of(pid: u32) -> Option<Vec<u8>> {
-    if ps::IS_NEEDED {
-        return Some(ps::find(pid)?.args);
+    if without_proc::IS_NEEDED {
+        return Some(without_proc::find(pid)?.args);
     }
     let poll = || -> io::Result<Option<Vec<u8>>> {
         let args = command_line(pid)?;
@@ -263,11 +263,11 @@ fn args_of(pid: u32) -> Option<Vec<u8>> {
 /// Returns whether a process has a SIGHUP handler. A node that is still starting has no
 /// handler, and would be killed by the signal.
 pub fn catches_hangup(pid: u32) -> bool {
-    if ps::IS_NEEDED {
+    if without_proc::IS_NEEDED {
         // On macOS, there is no way to see another process's signal handlers. A node installs its
         // handler at the very start, so assume that the handler exists once the process is one
         // second old.
-        return ps::find(pid).is_some_and(|process| !process.age.is_zero());
+        return without_proc::find(pid).is_some_and(|process| !process.age.is_zero());
     }
     stat(pid).is_some_and(|stat| has_signal(stat.sigcatch, Signal::HUP))
 }
@@ -299,8 +299,8 @@ pub(crate) fn settings_of(pid: u32) -> Option<PathBuf> {
 
 /// Returns the UID that a process runs as.
 pub(crate) fn user_of(pid: u32) -> Option<u32> {
-    if ps::IS_NEEDED {
-        return Some(ps::find(pid)?.user);
+    if without_proc::IS_NEEDED {
+        return Some(without_proc::find(pid)?.user);
     }
     fs::metadata(format!("/proc/{pid}")).ok().map(|process| process.uid())
 }

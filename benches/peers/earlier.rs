@@ -39,7 +39,7 @@ fn keys(run: u64, programs: [&Path; 2], length: Duration) -> [[f64; LINES.len()]
     })
 }
 
-/// `earlier` is the `paxos-ctl` of 0.6.0 or later. The TLS row is omitted.
+/// `earlier` is the `paxos-ctl` of 0.7.0 or later. The TLS row is omitted.
 pub fn run(earlier: &Path, runs: u64, length: Duration, is_wanted: impl Fn(&str) -> bool) {
     let programs = [paxos_ctl(), earlier];
     if is_wanted("coordination") {

@@ -9,7 +9,7 @@ readonly BUILD_STATIC='scripts/release without --programs builds static ones'
 
 # description FILE: prints the version and features that are embedded in a binary; see
 # docs/internals/formats.md.
-description() { grep -aoE 'paxos-(build|supports)/1 [a-z0-9 .=-]+;' "$1" | sort -u | xargs; }
+description() { grep -aoE 'paxos-build/1 [a-z0-9 .=-]+;' "$1" | sort -u | xargs; }
 
 is_dynamic() { [[ $(readelf --program-headers --dynamic "$1") =~ INTERP|\(NEEDED\) ]]; }
 

@@ -27,18 +27,27 @@ newest_cluster_version() {
 # deploy_old OLD INVENTORY COMMAND…: runs the command, which deploys the inventory with the old
 # paxos-ctl, so that the cluster is at START_VERSION afterwards.
 deploy_old() {
-    # With paxos_binary, release 0.6.0 leaves a new cluster at version 1.
-    [ "$START_VERSION" != 1 ] || sed -i "0,/^  vars:\$/s||&\n    paxos_binary: $1|" "$2"
+    if [ "$START_VERSION" != 7 ]; then
+        "${@:3}"
+        return
+    fi
+    # A new cluster starts at the newest version that its binary claims to support. Installing the
+    # real binary afterwards does not raise it.
+    LC_ALL=C sed 's/ cluster-versions=1-8;/ cluster-versions=1-7;/' "$1" >up-to-7
+    chmod +x up-to-7
+    sed -i "0,/^  vars:\$/s||&\n    paxos_binary: $PWD/up-to-7|" "$2"
     "${@:3}"
+    sed -i "s|paxos_binary: .*|paxos_binary: $1|" "$2"
+    "$1" deploy "$2" --yes >deploy.log 2>&1 || fail "$(cat deploy.log)"
     sed -i '/paxos_binary:/d' "$2"
 }
 
 # for_each_start ARGUMENT…: unless START_VERSION is set, runs this script with these arguments once
-# for each cluster version at which a cluster of 0.6.0 may be, and exits.
+# for each cluster version at which a cluster of 0.7.0 may be, and exits.
 for_each_start() {
     local version
     [ -z "${START_VERSION:-}" ] || return 0
-    for version in 1 7; do
+    for version in 7 8; do
         echo "starting at cluster version $version"
         START_VERSION=$version "$0" "$@"
     done

@@ -48,7 +48,7 @@ def test_a_write_outlasts_a_session_that_the_cluster_has_dropped(client, key, mo
     revision, attempts, start = open_session(client, key), [], Requests.start
 
     def noting(self, node, request, *more):
-        attempts.append(b"session-" in request.words)
+        attempts.append("session-" in str(request.flags))
         return start(self, node, request, *more)
 
     monkeypatch.setattr(Requests, "start", noting)

@@ -62,18 +62,7 @@ pub fn borderline_outages_are_reported() {
         first_seed: 50_510,
     }
     .check(has_outage);
-    // The leader loses a third of its packets, and its replication barely moves.
-    WrittenPlan {
-        cluster: Topology::of(2).with_witnesses(1).in_sites(&[1, 2]),
-        faults: vec![
-            Fault::at(4_000, RandomLoss { per_mille: 355 }, Node(LEADER)).outgoing(),
-            Fault::at(4_800, LowBandwidth { bytes_per_second: 188_673, queue_millis: 186 }, All)
-                .incoming(),
-        ],
-        load: Load::at(&[1, 1, 1], 145_856, 2_400),
-        first_seed: 50_844,
-    }
-    .check(has_outage);
+    leader_that_loses_a_third_of_its_packets(50_845).check(has_outage);
     // Large packets are lost between distant sites, where timeouts are long.
     WrittenPlan {
         cluster: Topology::of(2).in_sites(&[116, 104]),
@@ -90,6 +79,20 @@ pub fn borderline_outages_are_reported() {
         first_seed: 60_999,
     }
     .check(has_outage);
+}
+
+/// The leader's replication barely moves.
+fn leader_that_loses_a_third_of_its_packets(first_seed: u64) -> WrittenPlan {
+    WrittenPlan {
+        cluster: Topology::of(2).with_witnesses(1).in_sites(&[1, 2]),
+        faults: vec![
+            Fault::at(4_000, RandomLoss { per_mille: 355 }, Node(LEADER)).outgoing(),
+            Fault::at(4_800, LowBandwidth { bytes_per_second: 188_673, queue_millis: 186 }, All)
+                .incoming(),
+        ],
+        load: Load::at(&[1, 1, 1], 145_856, 2_400),
+        first_seed,
+    }
 }
 
 /// Clients' writes time out while the leader keeps changing, or shortly after they were sent.
@@ -335,6 +338,8 @@ pub fn slow_recoveries_break_no_other_rule() {
         first_seed: 70_487,
     }
     .check_except_for_delays();
+    // The only link of the quorum stays silent for a while after heavy loss has ended.
+    leader_that_loses_a_third_of_its_packets(50_844).check_except_for_delays();
 }
 
 /// Returns whether some node serves no reads or no writes for so long that it must report that.

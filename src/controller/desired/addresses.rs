@@ -1,7 +1,6 @@
 //! Reads a node's advertised address, listen addresses and HTTP address from the inventory.
 
 use super::groups::Host;
-use super::problem::Fault;
 use super::values::{FileLine, unusable};
 use super::yaml::Value;
 use super::{Checker, Connection};
@@ -95,9 +94,6 @@ const HTTP_PORT: u16 = 7023;
 
 impl Checker {
     /// Returns the address of the node's health and metrics endpoint, if the inventory sets it.
-    ///
-    /// An invalid value causes only a warning. The first release ignored `paxos_http`, so existing
-    /// inventories may have any text there, and they must keep working.
     pub(super) fn http(&mut self, host: &Host) -> Option<String> {
         let (text, at) = self.text(host, "paxos_http")?;
         // `off` disables the endpoint. YAML 1.1 treats `off`, `no` and `false` as the same boolean
@@ -114,8 +110,7 @@ impl Checker {
         let address = address.or_else(|| listen_address(&text, HTTP_PORT));
         if address.is_none() {
             let wanted = "IP:PORT, a port on 127.0.0.1, or off";
-            let fault = Fault::NoEffect { variable: "paxos_http", value: text, wanted };
-            self.warn(at, self.showable(fault));
+            self.invalid(at, "paxos_http", text, wanted);
         }
         address
     }
@@ -136,29 +131,27 @@ mod tests {
     use crate::desired::Topology;
 
     #[test]
-    fn http_is_an_address_a_port_or_off_and_other_text_has_no_effect() {
+    fn http_is_an_address_a_port_or_off_and_other_text_is_refused() {
         let read = |value: &str| {
             let text = format!(
                 "all:\n  vars: {{paxos_cluster: c}}\n  hosts:\n    n1:\n      paxos_id: 1\n      \
                  paxos_http: {value}\n"
             );
-            Topology::of(&text).expect("the inventory is valid")
+            Topology::of(&text)
         };
         for (value, expected) in [
-            ("0.0.0.0:80", Some("0.0.0.0:80")),
-            ("9000", Some("127.0.0.1:9000")),
-            ("localhost:9000", Some("127.0.0.1:9000")),
-            ("localhost", Some("127.0.0.1:7023")),
-            ("Off", Some("off")),
-            ("false", Some("off")),
-            ("db1", None),
+            ("0.0.0.0:80", "0.0.0.0:80"),
+            ("9000", "127.0.0.1:9000"),
+            ("localhost:9000", "127.0.0.1:9000"),
+            ("localhost", "127.0.0.1:7023"),
+            ("Off", "off"),
+            ("false", "off"),
         ] {
-            let topology = read(value);
-            assert_eq!(topology.nodes[0].http.as_deref(), expected, "{value}");
-            assert_eq!(topology.warnings.len(), usize::from(expected.is_none()), "{value}");
+            assert_eq!(read(value).unwrap().nodes[0].http.as_deref(), Some(expected), "{value}");
         }
-        let note = "i.yaml:6: paxos_http is \"db1:7023\", which has no effect; use IP:PORT, a \
-            port on 127.0.0.1, or off";
-        assert_eq!(read("db1:7023").warnings, [note]);
+        let error = read("db1:7023").unwrap_err();
+        let expected = "i.yaml:6: paxos_http is \"db1:7023\", but must be IP:PORT, a port on \
+            127.0.0.1, or off";
+        assert!(error.contains(expected), "{error}");
     }
 }

@@ -108,10 +108,6 @@ pub enum Fault {
     /// A variable has an invalid value.
     #[error("{variable} is {value:?}, but must be {wanted}")]
     Value { variable: String, value: String, wanted: &'static str },
-    /// A warning that an invalid value is ignored. It is not an error, because the first release
-    /// accepted any value, and inventories written for that release must keep working.
-    #[error("{variable} is {value:?}, which has no effect; use {wanted}")]
-    NoEffect { variable: &'static str, value: String, wanted: &'static str },
     /// A setting is invalid. The message starts with the name of the variable that contains it.
     #[error("{0}")]
     Setting(String),
@@ -213,7 +209,6 @@ impl Fault {
     pub(super) fn concealed(self) -> Fault {
         let (variable, wanted) = match self {
             Fault::Value { variable, wanted, .. } => (variable, wanted),
-            Fault::NoEffect { variable, wanted, .. } => (variable.to_owned(), wanted),
             Fault::Template { variable, .. } => (variable, "a literal value, and not a template"),
             Fault::LostLetter { variable, .. } => (variable, "valid UTF-8"),
             other => return other,

@@ -22,6 +22,12 @@ use std::path::{Component, Path, PathBuf};
 /// The extensions of variable files, in the order in which they are tried.
 const EXTENSIONS: [&str; 4] = ["", ".yml", ".yaml", ".json"];
 
+/// The maximum size of Ansible's listing of an inventory, and of a file that Ansible is to read.
+pub const LISTING_BYTES_MAX: u64 = OUTPUT_BYTES_MAX as u64;
+
+/// How much of an inventory file is read before its limit is chosen.
+const KIND_BYTES: u64 = 4096;
+
 /// The maximum nesting depth of a directory of variable files. It prevents endless recursion
 /// through a symlink loop.
 pub const FOLDER_DEPTH_MAX: usize = 16;
@@ -35,13 +41,21 @@ pub fn gather(file: &Path) -> Result<Sources, Box<Problem>> {
     if file.is_dir() {
         return through_ansible(file, Kind::Directory);
     }
-    let bytes = read_start(file, OUTPUT_BYTES_MAX as u64)?;
+    let bytes = read_inventory(file)?;
     let text = decode_lossy(&bytes);
     if listing::is_listing(&text) {
-        check_size(file, &bytes, OUTPUT_BYTES_MAX as u64)?;
+        check_size(file, &bytes, LISTING_BYTES_MAX)?;
+        // The mask can also replace a number or part of a name, so the whole file is unreliable.
+        if text.contains(listing::MASK) {
+            return Err(problem(file, Fault::Masked("this listing".to_owned())));
+        }
         return from_listing(file, &text, Origin { is_dynamic: true, ..Origin::default() });
     }
     if let Some(kind) = Kind::of(file, &text) {
+        // Only a program may have any size.
+        if kind != Kind::Script {
+            check_size(file, &bytes, LISTING_BYTES_MAX)?;
+        }
         return through_ansible(file, kind);
     }
     check_size(file, &bytes, FILE_BYTES_MAX)?;
@@ -111,19 +125,46 @@ fn problem(file: &Path, fault: Fault) -> Box<Problem> {
     Box::new(Problem { file: file.to_owned(), line: 0, fault })
 }
 
-/// Reads at most one byte more than `bytes_max`. The file may be a pipe, whose size is unknown.
-fn read_start(file: &Path, bytes_max: u64) -> Result<Vec<u8>, Box<Problem>> {
-    let mut bytes = Vec::new();
-    File::open(file)
-        .and_then(|open| open.take(bytes_max + 1).read_to_end(&mut bytes))
-        .map_err(|error| problem(file, Fault::Unreadable(error.to_string())))?;
-    Ok(bytes)
+/// Returns the size of `file`, which is 0 for a pipe.
+fn size_of_file(file: &Path) -> u64 {
+    file.metadata().map_or(0, |metadata| metadata.len())
 }
 
+/// Reads an inventory file, up to one byte more than its limit. The limit is higher for a file that
+/// may be a listing. Of a file that exceeds both limits, only enough is read to tell its kind.
+fn read_inventory(file: &Path) -> Result<Vec<u8>, Box<Problem>> {
+    let read = || {
+        let mut open = File::open(file)?;
+        let mut bytes = Vec::new();
+        open.by_ref().take(KIND_BYTES).read_to_end(&mut bytes)?;
+        if size_of_file(file) <= LISTING_BYTES_MAX {
+            let is_json = decode_lossy(&bytes).trim_start().starts_with('{');
+            let bytes_max = if is_json { LISTING_BYTES_MAX } else { FILE_BYTES_MAX };
+            open.take(bytes_max + 1 - bytes.len() as u64).read_to_end(&mut bytes)?;
+        }
+        Ok(bytes)
+    };
+    read().map_err(|error| unreadable(file, &error))
+}
+
+/// Reads a variable file. It may be a pipe, whose size is unknown.
+fn read_variable_file(file: &Path) -> Result<String, Box<Problem>> {
+    let mut bytes = Vec::new();
+    File::open(file)
+        .and_then(|open| open.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        .map_err(|error| unreadable(file, &error))?;
+    check_size(file, &bytes, FILE_BYTES_MAX)?;
+    Ok(decode_lossy(&bytes))
+}
+
+fn unreadable(file: &Path, error: &std::io::Error) -> Box<Problem> {
+    problem(file, Fault::Unreadable(error.to_string()))
+}
+
+/// Checks the size of `file`, of which `bytes` have been read.
 fn check_size(file: &Path, bytes: &[u8], bytes_max: u64) -> Result<(), Box<Problem>> {
-    if bytes.len() as u64 > bytes_max {
-        let fault = Fault::Limit { what: "bytes in one file", max: bytes_max as usize };
-        return Err(problem(file, fault));
+    if size_of_file(file).max(bytes.len() as u64) > bytes_max {
+        return Err(problem(file, Fault::TooLarge));
     }
     Ok(())
 }
@@ -140,9 +181,8 @@ fn read_variable_files(
     }
     for name in names {
         for path in paths(folder, name)? {
-            let bytes = read_start(&path, FILE_BYTES_MAX)?;
-            check_size(&path, &bytes, FILE_BYTES_MAX)?;
-            files.push((name.clone(), path, decode_lossy(&bytes)));
+            let text = read_variable_file(&path)?;
+            files.push((name.clone(), path, text));
         }
     }
     Ok(files)
@@ -172,7 +212,7 @@ fn paths(folder: &Path, name: &str) -> Result<Vec<PathBuf>, Box<Problem>> {
 /// Recursively collects the variable files in `folder`. Skips hidden files, editor backups and
 /// files with other extensions.
 fn collect(folder: &Path, levels: usize, found: &mut Vec<PathBuf>) -> Result<(), Box<Problem>> {
-    let unreadable = |error: std::io::Error| problem(folder, Fault::Unreadable(error.to_string()));
+    let unreadable = |error| unreadable(folder, &error);
     if levels == 0 {
         let what = "levels of nested directories";
         return Err(problem(folder, Fault::Limit { what, max: FOLDER_DEPTH_MAX }));

@@ -8,12 +8,18 @@ use super::hosts::HOSTS_MAX;
 use super::membership::{ALL, HostGroups};
 use super::names;
 use super::problem::Fault;
+use super::python_json;
 use super::yaml::{Entry, Form, Node, Scalar, Value};
-use serde::Deserialize;
+use serde::de::{IgnoredAny, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value as Json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
+
+/// What Ansible prints, from version 2.22, in place of any text that equals a value in a vault.
+pub(super) const MASK: &str = "$REDACTED$";
 
 #[derive(Deserialize)]
 struct Listing {
@@ -25,7 +31,37 @@ struct Listing {
 
 #[derive(Deserialize)]
 struct Meta {
-    hostvars: BTreeMap<String, Map<String, Json>>,
+    hostvars: BTreeMap<String, HostVariables>,
+}
+
+/// The `paxos_*` and `ansible_*` variables of a host. The other values are skipped, so they take no
+/// memory, and no limit on nesting applies to them.
+#[derive(Default)]
+struct HostVariables(Map<String, Json>);
+
+impl<'de> Deserialize<'de> for HostVariables {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(HostVariables::default())
+    }
+}
+
+impl<'de> Visitor<'de> for HostVariables {
+    type Value = HostVariables;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the variables of a host")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut entries: A) -> Result<Self, A::Error> {
+        while let Some(name) = entries.next_key::<String>()? {
+            if names::is_relevant(&name) {
+                self.0.insert(name, entries.next_value()?);
+            } else {
+                entries.next_value::<IgnoredAny>()?;
+            }
+        }
+        Ok(self)
+    }
 }
 
 #[derive(Deserialize)]
@@ -65,8 +101,8 @@ pub(super) fn is_listing(text: &str) -> bool {
 
 /// Parses the listing of the inventory `file`.
 pub(super) fn read(file: &Path, text: &str) -> Result<Tree, Fault> {
-    let listing: Listing =
-        serde_json::from_str(text).map_err(|error| Fault::Listing(error.to_string()))?;
+    let listing: Listing = serde_json::from_str(&python_json::to_standard(text))
+        .map_err(|error| Fault::Listing(error.to_string()))?;
     if listing.groups.values().flat_map(|group| group.vars.keys()).any(|it| names::is_relevant(it))
     {
         let reason = "it has variables of groups, whose precedence only Ansible knows";
@@ -85,9 +121,9 @@ pub(super) fn read(file: &Path, text: &str) -> Result<Tree, Fault> {
     // Hosts share equal values, so that a mistake in a group's variable is reported only once.
     let mut settings: BTreeMap<(&String, String), Arc<Setting>> = BTreeMap::new();
     for name in order {
-        let listed = listing.meta.hostvars.get(&name).into_iter().flatten();
+        let listed = listing.meta.hostvars.get(&name).into_iter().flat_map(|listed| &listed.0);
         let mut variables = Variables::new();
-        for (variable, json) in listed.filter(|(variable, _)| names::is_relevant(variable)) {
+        for (variable, json) in listed {
             let setting = settings.entry((variable, json.to_string())).or_insert_with(|| {
                 let file = format!("{} (host {})", file.display(), name.escape_debug());
                 tree.given.push((variable.clone(), file.clone().into(), 0));

@@ -8,7 +8,8 @@
 //! Parsing, with the same rules as Ansible:
 //!
 //! * [`files`] finds the files, and [`yaml`] parses them.
-//! * `ansible` has Ansible list the other kinds of inventory, and `listing` reads the result.
+//! * `ansible` has Ansible list the other kinds of inventory, and `listing` reads the result
+//!   with the help of `python_json`.
 //! * [`groups`] resolves each host's variables, using `hosts`, `membership` and `names`.
 //! * `values` converts values to the required types, and `spelling` checks the names.
 //!
@@ -38,6 +39,7 @@ mod names;
 pub mod people;
 mod pods;
 pub mod problem;
+mod python_json;
 pub(crate) mod sidecars;
 mod spelling;
 pub mod tuning;

@@ -1,8 +1,9 @@
 //! The errors that an inventory can have. Each error includes its file, its line and advice on how
 //! to fix it.
 
+use crate::host::reach::capture::OUTPUT_BYTES_MAX;
 use paxos_ssh_core::paxos::quorum::QuorumError;
-use paxos_ssh_interface::files::yaml::YamlFault;
+use paxos_ssh_interface::files::yaml::{FILE_BYTES_MAX, YamlFault};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fmt;
 use std::path::PathBuf;
@@ -66,8 +67,45 @@ pub enum Fault {
     )]
     AnsibleWithVault { command: String },
     /// An inventory script lacks the permission to run. Holds its path, quoted for a shell.
-    #[error("this inventory script is not executable; run: chmod +x {0}")]
+    #[error("the inventory script is not executable; run: chmod +x {0}")]
     NotExecutable(String),
+    /// A script in an inventory directory has failed. Holds its path, quoted for a shell.
+    #[error(
+        "the inventory script {0} has failed, or ansible.cfg does not enable scripts; to see its \
+         error, run: {0} --list"
+    )]
+    ScriptFailed(String),
+    /// A file in an inventory directory begins like JSON, but is invalid.
+    #[error("{0} is not valid JSON, and may have been cut off; fix it or remove it")]
+    SourceNotJson(String),
+    /// Ansible's settings cannot be read.
+    #[error("ansible-config {0}; to test it, run: ansible-config dump")]
+    AnsibleSettings(String),
+    /// Our plugin for inventory directories cannot be used.
+    #[error(
+        "cannot add the plugin that detects failed inventory scripts: {0}; check that TMPDIR is \
+         writable, and that ansible-core is 2.19 or later"
+    )]
+    AnsiblePlugin(String),
+    /// Ansible has replaced text in a saved listing. Holds where the replacement was found.
+    #[error(
+        "{0} contains $REDACTED$, which Ansible prints in place of any text that is also a value \
+         in a vault; pass the inventory itself, or save its listing with the option --output of \
+         ansible-inventory"
+    )]
+    Masked(String),
+    /// Ansible has read a value as infinite, or as not a number.
+    #[error(
+        "Ansible reads {variable} as a number that is not finite; if it is text, set it in a YAML \
+         file, in quotes"
+    )]
+    NotFinite { variable: String },
+    /// An inventory file is too large.
+    #[error(
+        "more than {FILE_BYTES_MAX} bytes in one file, which is the limit (for a listing of \
+         Ansible it is {OUTPUT_BYTES_MAX} bytes); split it up, or check for a mistake"
+    )]
+    TooLarge,
     /// The JSON is not what Ansible prints.
     #[error("this is not the output of `ansible-inventory --list` without further options: {0}")]
     Listing(String),

@@ -12,6 +12,7 @@
 //! other inventory variables are rejected here, so that they cannot be defined twice.
 
 use super::groups::{Host, Setting};
+use super::listing::MASK;
 use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::Value;
@@ -249,6 +250,9 @@ pub(super) fn find_unusable(name: &str, line: u64, value: &Value) -> Option<(u64
             items.iter().find_map(|item| find_unusable(name, item.line, &item.value))
         }
         Value::Map(entries) => entries.iter().find_map(|entry| {
+            if entry.key.contains(MASK) {
+                return Some((entry.line, Fault::Masked(name.to_owned())));
+            }
             find_unusable(&format!("{name}.{}", entry.key), entry.line, &entry.node.value)
         }),
     }

@@ -7,7 +7,9 @@
 
 use super::Checker;
 use super::groups::{Host, Setting, VAULT_MARK};
+use super::listing::MASK;
 use super::problem::Fault;
+use super::python_json::NOT_FINITE;
 use super::yaml::{Form, Scalar, Value};
 use paxos_ssh_interface::files::home_path;
 use std::ops::RangeInclusive;
@@ -141,8 +143,7 @@ impl Checker {
     }
 }
 
-/// Returns an error if the value is encrypted, contains a template, or has bytes that could not be
-/// decoded.
+/// Returns an error if the value is encrypted, contains a template, or has lost its original text.
 pub(super) fn unusable(variable: &str, scalar: &Scalar) -> Option<Fault> {
     let variable = variable.to_owned();
     let value = scalar.text.clone();
@@ -151,6 +152,12 @@ pub(super) fn unusable(variable: &str, scalar: &Scalar) -> Option<Fault> {
     }
     if TEMPLATE_MARKS.iter().any(|mark| value.contains(mark)) {
         return Some(Fault::Template { variable, value });
+    }
+    if value.contains(MASK) {
+        return Some(Fault::Masked(variable));
+    }
+    if value == NOT_FINITE {
+        return Some(Fault::NotFinite { variable });
     }
     value.contains(REPLACEMENT_CHAR).then_some(Fault::LostLetter { variable, value })
 }

@@ -7,8 +7,9 @@ use paxos_ssh_interface::wire::error::{Code, Failure};
 use thiserror::Error;
 
 /// The hint for a login that may not write to the directories of the installation.
-pub(crate) const NEEDS_ROOT: &str = "set ansible_become: true to install with sudo, or set \
-    paxos_data_dir to a directory that the login account owns, such as ~/paxos";
+pub(crate) const NEEDS_ROOT: &str = "set ansible_become: true to install with sudo (become in \
+    ansible.cfg is not used), or set paxos_data_dir to a directory that the login account owns, \
+    such as ~/paxos";
 
 /// An operation on a host failed.
 #[derive(Debug, Clone, Error)]

@@ -1,6 +1,7 @@
 //! Checks `docs/reference/limits.md` against the constants in the code.
 
 use super::read;
+use paxos_ssh_controller::desired::files::LISTING_BYTES_MAX;
 use paxos_ssh_core::paxos::ballot::PROPOSERS_PER_COUNTER;
 use paxos_ssh_core::paxos::members::change::MEMBERS_MAX;
 use paxos_ssh_core::store::command::{KEY_BYTES_MAX, LARGE_VALUE_BYTES_MAX, VALUE_BYTES_MAX};
@@ -58,6 +59,7 @@ fn the_documented_limits_match_the_code() {
         ("members", vec![MEMBERS_MAX]),
         ("proposers", vec![PROPOSERS_PER_COUNTER as usize]),
         ("file", vec![yaml::FILE_BYTES_MAX as usize]),
+        ("listing of Ansible, or a file that Ansible reads", vec![LISTING_BYTES_MAX as usize]),
         ("keys and values in one file", vec![yaml::NODES_MAX]),
         ("nesting of lists and mappings", vec![yaml::DEPTH_MAX]),
     ] {

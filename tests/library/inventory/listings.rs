@@ -55,3 +55,58 @@ fn a_listing_that_is_cut_off_or_unresolved_is_refused() {
     listing["paxos"]["vars"] = json!({"paxos_accounts": {"*": "none"}});
     assert!(load(&listing.to_string()).unwrap_err().contains("variables of groups"));
 }
+
+#[test]
+fn a_value_that_only_python_accepts_is_an_error_only_where_it_is_used() {
+    let with = |variable: &str, value: &str| {
+        load(&fleet(variable, &json!("VALUE")).to_string().replace("\"VALUE\"", value))
+    };
+    let huge = "9".repeat(400);
+    for (value, expected) in [
+        ("NaN", "not finite"),
+        ("Infinity", "not finite"),
+        ("-Infinity", "not finite"),
+        (&huge, "not finite"),
+        (r#""caf\udce9""#, "not valid UTF-8"),
+    ] {
+        with("release", value).unwrap();
+        with("ansible_unused", &format!("{{\"a\": [{value}]}}")).unwrap();
+        for variable in ["paxos_zone", "ansible_host"] {
+            let error = with(variable, value).unwrap_err();
+            assert!(error.contains(variable) && error.contains(expected), "{error}");
+        }
+    }
+    with("nested", &format!("{}{}", "[".repeat(300), "]".repeat(300))).unwrap();
+}
+
+#[test]
+fn a_masked_listing_is_refused() {
+    let text = fleet("paxos_port", &json!(7022)).to_string();
+    for secret in ["7022", "port", "west", "n1"] {
+        let error = load(&text.replace(secret, "$REDACTED$")).unwrap_err();
+        assert!(error.contains("--output"), "{secret}: {error}");
+    }
+    // The option --yaml prints a listing in the format of an inventory.
+    for variable in ["paxos_data_dir: /srv/$REDACTED$", "paxos_quotas: {$REDACTED$/: 1MiB}"] {
+        let text = format!("all: {{hosts: {{n1: {{paxos_id: 1, paxos_cluster: c, {variable}}}}}}}");
+        let error = load(&text).unwrap_err();
+        assert!(error.contains("--output"), "{variable}: {error}");
+    }
+}
+
+#[test]
+fn a_listing_may_be_larger_than_an_inventory() {
+    let text = fleet("motd", &json!("x".repeat(5 << 20))).to_string();
+    assert_eq!(load(&text).unwrap().nodes.len(), 2);
+}
+
+#[test]
+fn a_file_above_both_limits_is_refused_by_its_size() {
+    for start in ["all:\n", "[paxos]\n", "{\"_meta\": ", "{", "$ANSIBLE_VAULT;1.1;AES256\n"] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), start).unwrap();
+        file.as_file().set_len(300_000_000).unwrap();
+        let error = Topology::load(file.path()).unwrap_err().to_string();
+        assert!(error.contains("8388608 bytes") && error.contains("134217728"), "{start}: {error}");
+    }
+}

@@ -65,7 +65,8 @@ impl Project {
     fn encrypt(&self, text: &str) {
         let file = self.write("inventory/group_vars/paxos/vault.yml", text);
         let mut vault = self.command("ansible-vault");
-        let output = vault.args(["encrypt", "--vault-password-file=password"]).arg(file).output();
+        let output =
+            vault.env("ANSIBLE_VAULT_PASSWORD_FILE", "password").arg("encrypt").arg(file).output();
         assert!(output.unwrap().status.success());
     }
 
@@ -97,11 +98,8 @@ fn every_form_of_an_inventory_gives_the_same_plan() {
     project.write("inventory/cloud", SCRIPT);
     assert_eq!(project.plan("inventory/cloud", &[], 2), expected);
     let mut list = project.command("ansible-inventory");
-    let listed = list
-        .args(["--list", "-i", "inventory/cloud", "--playbook-dir=inventory"])
-        .output()
-        .unwrap();
-    project.write("inventory/saved.json", str::from_utf8(&listed.stdout).unwrap());
+    list.args(["--list", "-i", "inventory/cloud", "--playbook-dir=inventory"]);
+    assert!(list.args(["--output", "inventory/saved.json"]).output().unwrap().status.success());
     assert_eq!(project.plan("inventory/saved.json", &[], 2), expected);
 }
 
@@ -116,6 +114,81 @@ fn a_source_that_ansible_cannot_read_is_an_error() {
     project.write("inventory/second", "[paxos\nn2 paxos_id=2\n");
     let printed = project.plan("inventory", &[], 78);
     assert!(printed.contains("inventory/second"), "{printed}");
+}
+
+#[test]
+fn a_source_that_fails_inside_a_directory_is_an_error() {
+    let Some(project) = Project::with_ansible() else { return };
+    project.write("inventory/hosts", INI);
+    // Ansible would read each of these files as valid INI or YAML.
+    for (name, text, mode, expected) in [
+        ("people.sh", "#!/bin/sh\nfalse\n", 0o755, "people.sh --list"),
+        ("people.sh", "#!/bin/sh\ntrue\n", 0o644, "chmod +x"),
+        ("people.json", "{\"all\":{\"vars\"", 0o644, "people.json is not valid JSON"),
+        ("more/people", "#!/bin/sh\nfalse 'Accept: json'\n", 0o755, "more/people --list"),
+    ] {
+        let file = project.write(&format!("inventory/{name}"), text);
+        fs::set_permissions(&file, fs::Permissions::from_mode(mode)).unwrap();
+        let printed = project.plan("--inventory=inventory", &[], 78);
+        assert!(printed.contains(expected), "{printed}");
+        fs::remove_file(file).unwrap();
+    }
+}
+
+#[test]
+fn a_directory_is_read_with_the_plugins_that_the_user_has_configured() {
+    let Some(project) = Project::with_ansible() else { return };
+    project.write(
+        "ansible.cfg",
+        "[defaults]\ninventory_plugins = plugins\nverbosity = 3\nforce_color = true\n\
+         [inventory]\nenable_plugins = zones, yaml, script\nignore_patterns = ^retired\n",
+    );
+    project.write(
+        "plugins/zones.py",
+        r#"
+from ansible.plugins.inventory import BaseInventoryPlugin
+class InventoryModule(BaseInventoryPlugin):
+    def verify_file(self, path):
+        return path.endswith(".zones")
+    def parse(self, inventory, loader, path, cache=True):
+        print("a plugin may print anything")
+        inventory.set_variable("n1", "paxos_cluster", "plugged")
+"#,
+    );
+    project.write("inventory/cloud.sh", SCRIPT);
+    project.write("inventory/extra.json", r#"{"web": {"hosts": {"www1": null}}}"#);
+    project.write("inventory/last.zones", "");
+    project.write("inventory/retired.sh", "#!/bin/sh\nfalse\n");
+    assert!(project.plan("--inventory=inventory", &[], 2).contains("keys/plugged"));
+}
+
+#[test]
+fn the_settings_of_ansible_neither_change_the_listing_nor_log_it() {
+    let Some(project) = Project::with_ansible() else { return };
+    project.write("inventory/hosts", INI);
+    let expected = project.plan("inventory/hosts", &[], 2);
+    project.write(
+        "ansible.cfg",
+        "[defaults]\nvault_password_file = password\nlog_path = log\nverbosity = 4\ndebug = true\n\
+         force_color = true\nfact_caching = jsonfile\nfact_caching_connection = facts\n",
+    );
+    let mut cache = project.command("ansible");
+    cache.args(["n1", "-i", "inventory/hosts", "-m", "set_fact"]);
+    assert!(
+        cache.args(["-a", "paxos_cluster=stale cacheable=true"]).output().unwrap().status.success()
+    );
+    // From version 2.22, Ansible masks these values wherever they occur in what it prints.
+    project.encrypt(&format!("database: fleet\nnumber: 1\npassword: {SECRET}\n"));
+    project.write("inventory/host_vars/WWW1.yml", "limits: [.inf, -.inf, .nan]\n");
+    let log = project.write("log", "");
+    assert_eq!(project.plan("inventory/hosts", &[], 2), expected);
+    assert_eq!(fs::read_to_string(&log).unwrap(), "");
+
+    // Ansible's error quotes this value.
+    project.encrypt(&format!("word: !{SECRET} x\n"));
+    project.write("log", "");
+    project.plan("inventory/hosts", &[], 78);
+    assert_eq!(fs::read_to_string(log).unwrap(), "");
 }
 
 #[test]

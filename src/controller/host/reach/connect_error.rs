@@ -131,14 +131,18 @@ impl ConnectError {
             SshExit::NoClient => ConnectError::new(format!("cannot run {SSH}"), NO_CLIENT),
             SshExit::Denied => {
                 let hint = "check the user and the key (ansible_user, \
-                    ansible_ssh_private_key_file, ssh-add -l), and test the login";
+                    ansible_ssh_private_key_file, ssh-add -l; the login settings of ansible.cfg \
+                    are not used), and test the login";
                 ConnectError::new(last, or_try(hint))
             }
-            SshExit::UnknownName => {
-                ConnectError::new(last, "fix ansible_host, or the name in ~/.ssh/config")
-            }
+            SshExit::UnknownName => ConnectError::new(
+                last,
+                "fix ansible_host, or the name in ~/.ssh/config (the login \
+                    settings of ansible.cfg are not used)",
+            ),
             SshExit::Unreachable => {
-                let hint = "check that the host is up and its sshd is reachable";
+                let hint = "check that the host is up and its sshd is reachable (ansible_port, \
+                    ansible_ssh_common_args; the login settings of ansible.cfg are not used)";
                 ConnectError::new(last, or_try(hint))
             }
             SshExit::Silent => {
@@ -301,6 +305,8 @@ mod tests {
         let cases = [
             ("Host key verification failed.", "its host key is not in known_hosts", "fingerprint"),
             ("ops@db1: Permission denied (publickey).", "Permission denied", "ansible_user"),
+            ("ops@db1: Permission denied (publickey).", "Permission denied", "ansible.cfg"),
+            ("ssh: connect to host db1 port 22: Connection refused", "refused", "ansible.cfg"),
             ("ssh: Could not resolve hostname db1: x", "resolve hostname db1", "ansible_host"),
             ("ssh: connect to host db1 port 2222: Connection refused", "refused", "is up"),
             ("ssh: 1: exec: ssh: not found", "cannot run ssh", "install the OpenSSH client"),

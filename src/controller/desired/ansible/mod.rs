@@ -5,27 +5,20 @@
 //! and only the `paxos_*` and `ansible_*` variables are taken from it. Ansible's error messages can
 //! quote a decrypted file, so they are passed on only if the inventory has no such file.
 
+mod command;
+mod failed_sources;
+
 use super::groups::{Origin, VAULT_MARK};
 use super::problem::Fault;
 use super::yaml::{self, Value};
-use crate::host::reach::capture::{CaptureError, capture};
+use crate::host::reach::capture::CaptureError;
+use command::{NO_LOG, PLUGINS, PROGRAM, STRICT};
+use failed_sources::FailedSources;
+use paxos_ssh_interface::files::environment;
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
-
-const PROGRAM: &str = "ansible-inventory";
-
-/// The timeout for a listing. A plugin may query a cloud, and Ansible may ask for a password.
-const TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Makes Ansible fail for a source that it cannot parse. By default it warns, and lists the rest.
-const STRICT: &str = "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED";
-
-/// Selects the plugins that may read a source.
-const PLUGINS: &str = "ANSIBLE_INVENTORY_ENABLED";
 
 /// The limit on the nesting of directories in the search for encrypted files.
 const DEPTH_MAX: usize = 16;
@@ -46,7 +39,7 @@ pub(super) enum Kind {
 impl Kind {
     /// Returns the kind of the inventory `file`, or `None` if it is to be read as YAML.
     pub(super) fn of(file: &Path, text: &str) -> Option<Kind> {
-        let is_program = text.starts_with("#!") || text.starts_with("\x7fELF");
+        let is_program = is_program(text.as_bytes());
         if is_program && is_executable(file) {
             return Some(Kind::Script);
         }
@@ -90,35 +83,61 @@ impl Kind {
 
     /// Returns Ansible's JSON for the inventory at `source`.
     pub(super) fn list(self, source: &Path, origin: Origin) -> Result<String, Fault> {
-        let mut variables = vec![(STRICT, "1")];
-        if self == Kind::Script {
-            if !is_executable(source) {
-                return Err(Fault::NotExecutable(quoted(source)));
-            }
+        if self == Kind::Script && !is_executable(source) {
+            return Err(Fault::NotExecutable(quoted(source)));
+        }
+        let path = environment::variable("PATH").unwrap_or_default();
+        if !std::env::split_paths(&path).any(|folder| is_executable(&folder.join(PROGRAM))) {
+            return Err(Fault::NoAnsible(self.description()));
+        }
+        let failed_sources = (self == Kind::Directory).then(FailedSources::install).transpose()?;
+        let variables = match &failed_sources {
+            Some(plugin) => plugin.variables()?,
             // Otherwise Ansible reads a script that has failed as an INI file, which can succeed.
-            variables.push((PLUGINS, "script"));
+            None if self == Kind::Script => vec![(PLUGINS, "script".to_owned())],
+            None => Vec::new(),
+        };
+        let listed = command::list(source, &folder_of(source), &variables);
+
+        // A source that has failed is reported first, because it can make later sources fail too.
+        let failed = failed_sources.map_or(Ok(None), |plugin| plugin.first());
+        if let Ok(Some(file)) = &failed {
+            return Err(fault_of_source(file));
         }
-        let mut command = Command::new(PROGRAM);
-        command.arg("--list").arg("--inventory").arg(Path::new(".").join(source));
-        // Without this option, the variable files in the working directory would override those of
-        // the inventory.
-        command.arg("--playbook-dir").arg(folder_of(source));
-        // `UNPARSED_FAILED` makes Ansible fail for an empty directory, which `STRICT` does not
-        // cover. `EXPORT=0` makes Ansible resolve group variables, whatever its configuration says.
-        command.env("ANSIBLE_INVENTORY_UNPARSED_FAILED", "1").env("ANSIBLE_INVENTORY_EXPORT", "0");
-        command.envs(variables.iter().copied());
-        match capture(&mut command, TIMEOUT) {
-            Ok(json) => Ok(String::from_utf8_lossy(&json).into_owned()),
-            Err(CaptureError::Missing) => Err(Fault::NoAnsible(self.description())),
-            Err(CaptureError::Failed { .. }) if origin.has_vault => {
-                let words = variables.iter().map(|(name, value)| format!("{name}={value} "));
-                let prefix = String::from_iter(words);
-                let command = format!("{prefix}{PROGRAM} --list -i {} >/dev/null", quoted(source));
-                Err(Fault::AnsibleWithVault { command })
+        let json = listed.map_err(|error| match error {
+            CaptureError::Failed { .. } if origin.has_vault => {
+                Fault::AnsibleWithVault { command: self.command_for_user(source) }
             }
-            Err(error) => Err(Fault::Ansible(error.to_string())),
-        }
+            error => Fault::Ansible(error.to_string()),
+        })?;
+        failed?;
+        Ok(String::from_utf8_lossy(&json).into_owned())
     }
+
+    /// Returns a shell command that shows why Ansible cannot list `source`, and logs no secret.
+    fn command_for_user(self, source: &Path) -> String {
+        let only_scripts = (self == Kind::Script).then_some((PLUGINS, "script"));
+        let variables = [STRICT, NO_LOG].into_iter().chain(only_scripts);
+        let prefix = String::from_iter(variables.map(|(name, value)| format!("{name}={value} ")));
+        format!("{prefix}{PROGRAM} --list -i {} --output /dev/null", quoted(source))
+    }
+}
+
+/// Describes the failure of `file`, which is a script or a JSON file in an inventory directory.
+fn fault_of_source(file: &Path) -> Fault {
+    let mut start = Vec::new();
+    let read = File::open(file).and_then(|open| open.take(256).read_to_end(&mut start));
+    match read {
+        Err(error) => Fault::Unreadable(error.to_string()),
+        Ok(_) if !is_program(start.trim_ascii_start()) => Fault::SourceNotJson(quoted(file)),
+        Ok(_) if !is_executable(file) => Fault::NotExecutable(quoted(file)),
+        Ok(_) => Fault::ScriptFailed(quoted(file)),
+    }
+}
+
+/// Returns whether a file that begins with `start` is a script or a binary.
+fn is_program(start: &[u8]) -> bool {
+    start.starts_with(b"#!") || start.starts_with(b"\x7fELF")
 }
 
 /// Returns the directory that holds the `group_vars/` and `host_vars/` of the inventory `source`.

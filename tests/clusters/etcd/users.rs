@@ -26,9 +26,9 @@ bob: {rights: \"write:app/b/,read:app/shared/\"}\r
 greedy: {rights: admin}\r
 ";
 
-/// The token that release 0.6.0 issues to the user `shop` with the password `secret` and the
-/// permission `write:a`.
-const TOKEN_OF_0_6: &str =
+/// The token that release 0.7.0 issues at cluster version 7 to the user `shop` with the password
+/// `secret` and the permission `write:a`.
+const TOKEN_OF_VERSION_7: &str =
     "73686f70.dc3661c77385f3795d16db4a6519b17e27a5419e08285be58854d22c865ff141";
 
 /// Starts a sidecar with [`USERS`], whose own SSH certificate may write only under `app/`. The
@@ -131,12 +131,6 @@ fn a_token_outlasts_a_change_of_permissions_and_never_carries_them() {
         });
     block_on(async {
         let (mut at_wide, mut at_narrow) = (wide.grpc().await, narrow.grpc().await);
-        // A sidecar issues the old format until it has learned the cluster version.
-        wait_until("both sidecars issue the same token", async || {
-            let token_at = async |client| log_in(client, "shop", "secret").await.unwrap().token;
-            token_at(&at_wide).await == token_at(&at_narrow).await
-        })
-        .await;
         at_wide = log_in(&at_wide, "shop", "secret").await.unwrap();
         at_narrow.token = at_wide.token.clone();
         try_put(&at_wide, "b").await.unwrap();
@@ -152,7 +146,7 @@ fn a_token_outlasts_a_change_of_permissions_and_never_carries_them() {
         watch.send(&create_request(changes_of("b")));
         assert!(watch.next::<WatchResponse>().await.cancel_reason.ends_with("permission denied"));
 
-        at_narrow.token = Some(TOKEN_OF_0_6.to_owned());
+        at_narrow.token = Some(TOKEN_OF_VERSION_7.to_owned());
         try_put(&at_narrow, "a").await.unwrap();
     });
 }

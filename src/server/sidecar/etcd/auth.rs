@@ -9,7 +9,7 @@ use super::Etcd;
 use super::login_limit::LoginRateLimiter;
 use super::server::Connection;
 use super::tcp_port::TcpPort;
-use super::users::Users;
+use super::users::{Users, login_for};
 use crate::api::http::Listener;
 use crate::api::socket::Socket;
 use crate::etcd::messages::{AuthenticateRequest, AuthenticateResponse};
@@ -178,7 +178,7 @@ pub(super) async fn authenticate(
     let auth = at.listener.auth.as_ref().ok_or(Status::NO_AUTHENTICATION)?;
     let token = match &auth.method {
         AuthMethod::Token(_) => digest(&[password.as_bytes()]),
-        AuthMethod::Users(users) => users.login_for(&name, password.as_bytes()).await,
+        AuthMethod::Users(_) => login_for(&name, password.as_bytes()),
     };
     if auth.user(at, token.as_bytes()).await?.is_none() {
         // Log messages are rate-limited per user. Count all unknown names as one user, because a

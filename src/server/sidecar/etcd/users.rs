@@ -13,14 +13,12 @@
 //! If a password file cannot be read, that user cannot log in with a password. The exception is
 //! when the sidecar is out of file descriptors or memory: then the previous password stays valid.
 
+use super::Etcd;
 use super::auth::digest;
-use super::{Etcd, TIMEOUT};
 use crate::etcd::members::USERS_MAX;
 use crate::sidecar::token;
 use arc_swap::ArcSwap;
-use paxos_ssh_core::store::versions::LATE_WRITES_VERSION;
 use paxos_ssh_interface::command::show::escape::one_line;
-use paxos_ssh_interface::command::words::request::Verb;
 use paxos_ssh_interface::files::encoding;
 use paxos_ssh_interface::files::yaml::{self, Entry, Value};
 use paxos_ssh_interface::log::info;
@@ -32,8 +30,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use subtle::ConstantTimeEq;
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// How often the files are reloaded. This bounds the delay before a changed password or permission
 /// takes effect.
@@ -42,17 +39,6 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before an invalid password file is read a second time, in case it was only partly
 /// written.
 const REREAD_DELAY: Duration = Duration::from_millis(200);
-
-/// The cluster version from which sidecars issue tokens that do not depend on permissions. At a
-/// lower cluster version, some sidecars may still run release 0.6.0, which accepts only the old
-/// token format.
-const TOKENS_VERSION: u64 = LATE_WRITES_VERSION as u64;
-
-/// How often a cluster below `TOKENS_VERSION` is checked for a raised version.
-const VERSION_INTERVAL: Duration = Duration::from_secs(30);
-
-/// How long a login waits for the sidecar's first query for the cluster version.
-const VERSION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The entries of the users file by user name. Each has the permissions, the password file, and the
 /// line number.
@@ -70,18 +56,24 @@ struct UserEntry {
 #[derive(Clone, PartialEq, Eq)]
 struct Tokens {
     current: String,
-    /// The token in the format below [`TOKENS_VERSION`], which includes the user's permissions.
+    /// The token that a sidecar of release 0.7.0 issues at cluster version 7, and while it cannot
+    /// learn the version. It also depends on the user's permissions.
     old: String,
 }
 
+/// Computes the login token for a user name and password, without checking that they are correct.
+pub(super) fn login_for(name: &str, password: &[u8]) -> String {
+    token_with(name, name, password)
+}
+
+fn token_with(name: &str, user: &str, password: &[u8]) -> String {
+    format!("{}.{}", hex::encode(name), digest(&[user.as_bytes(), b"\0", password]))
+}
+
 impl Tokens {
-    /// `delegation` holds the user's permissions, and is `None` for an unknown user.
-    fn new(name: &str, delegation: Option<&Delegation>, password: &[u8]) -> Tokens {
-        let token = |user: &str| {
-            format!("{}.{}", hex::encode(name), digest(&[user.as_bytes(), b"\0", password]))
-        };
-        let entry = delegation.map(Delegation::subsystem).unwrap_or_default();
-        Tokens { current: token(name), old: token(&entry) }
+    fn new(name: &str, delegation: &Delegation, password: &[u8]) -> Tokens {
+        let old = token_with(name, &delegation.subsystem(), password);
+        Tokens { current: login_for(name, password), old }
     }
 
     fn contains(&self, given: &[u8]) -> bool {
@@ -96,9 +88,6 @@ pub(super) struct Users {
     file: PathBuf,
     etcd: Arc<Etcd>,
     all: ArcSwap<UserMap>,
-    /// Whether logins get the old token format. `None` until the first query for the cluster
-    /// version has ended.
-    issues_old_tokens: watch::Sender<Option<bool>>,
 }
 
 /// Parses an entry into the user's permissions and the path of the password file.
@@ -168,7 +157,7 @@ async fn with_passwords(
         let mut listed = UserEntry { delegation: delegation.clone(), login: None };
         if let Some(path) = password_file {
             match token::read_secret(path).await {
-                Ok(password) => listed.login = Some(Tokens::new(name, Some(delegation), &password)),
+                Ok(password) => listed.login = Some(Tokens::new(name, delegation, &password)),
                 Err(why) => {
                     let is_transient = matches!(
                         Errno::from_io_error(&why),
@@ -202,38 +191,9 @@ impl Users {
         if let Some(why) = fault {
             return Err(unusable(&file, &why));
         }
-        let users = Arc::new(Users {
-            file,
-            etcd,
-            all: ArcSwap::default(),
-            issues_old_tokens: watch::Sender::new(None),
-        });
+        let users = Arc::new(Users { file, etcd, all: ArcSwap::default() });
         users.install(listed);
-        Ok((Arc::clone(&users), async move {
-            let following = users.etcd.stop.run_until_cancelled(users.follow_cluster_version());
-            tokio::join!(following, users.keep_reloading(entries));
-        }))
-    }
-
-    /// Updates `issues_old_tokens` until the cluster has reached `TOKENS_VERSION`.
-    async fn follow_cluster_version(&self) {
-        let Etcd { cluster, tenant, .. } = &*self.etcd;
-        loop {
-            let Ok(status) = cluster.query(tenant, Verb::Status, TIMEOUT).await else {
-                // While the version is unknown, issue the old format, which every sidecar accepts.
-                self.issues_old_tokens.send_replace(Some(true));
-                sleep(RELOAD_INTERVAL).await;
-                continue;
-            };
-            // A node that stores no data reports no version, so the old format stays in use.
-            let version = status.json["cluster_version"].as_u64();
-            let is_old = version.is_none_or(|version| version < TOKENS_VERSION);
-            self.issues_old_tokens.send_replace(Some(is_old));
-            if !is_old {
-                return;
-            }
-            sleep(VERSION_INTERVAL).await;
-        }
+        Ok((Arc::clone(&users), async move { users.keep_reloading(entries).await }))
     }
 
     async fn keep_reloading(&self, mut entries: Entries) {
@@ -287,19 +247,6 @@ impl Users {
 
     pub(super) fn named(&self, name: &str) -> Option<Arc<Etcd>> {
         self.all.load().get(name).map(|(_, etcd)| Arc::clone(etcd))
-    }
-
-    /// Computes the login token for a user name and password, without checking that they are
-    /// correct.
-    pub(super) async fn login_for(&self, name: &str, password: &[u8]) -> String {
-        let mut issues_old_tokens = self.issues_old_tokens.subscribe();
-        let is_old = timeout(VERSION_WAIT_MAX, issues_old_tokens.wait_for(Option::is_some))
-            .await
-            .map_or(true, |known| known.is_ok_and(|it| *it == Some(true)));
-        let all = self.all.load();
-        let known = all.get(name).map(|(listed, _)| &listed.delegation);
-        let tokens = Tokens::new(name, known, password);
-        if is_old { tokens.old } else { tokens.current }
     }
 
     /// Returns the API handle of the user whose login token is `given`.

@@ -20,6 +20,7 @@ mod recipes;
 mod register;
 pub(super) mod relay;
 mod retries;
+mod rpc;
 pub(super) mod signals;
 mod sockets;
 
@@ -101,6 +102,7 @@ pub fn run(args: Vec<OsString>) -> u8 {
             relay::runtime()?.block_on(super::top::run(nodes.endpoints, query, timeout, format))
         }
         Plan::Send(nodes, request) => Ok(relay::run(&nodes.endpoints, request, format)),
+        Plan::Rpc(endpoints) => rpc::run(&endpoints),
         Plan::Check(file) => backup::info(&file, format),
         Plan::Export(file, prefix) => recipes::export_file(&file, &prefix),
     });
@@ -113,6 +115,8 @@ enum Plan {
     Print(CommandResult),
     /// Send the request to the first reachable node.
     Send(Nodes, ParsedCommand),
+    /// Relay the binary client protocol to the first reachable node.
+    Rpc(Vec<NodeEndpoint>),
     /// Verify a backup file.
     Check(PathBuf),
     /// Export the keys under a prefix from a backup file.
@@ -139,6 +143,9 @@ fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
             "a sidecar has its own flags, which follow the word sidecar",
             hint,
         ));
+    }
+    if args == [rpc::RPC] {
+        return Ok(Plan::Rpc(endpoints(&route.or_environment()?)?));
     }
     let mut request = line::parse_args(&args)?;
     if let Some(response) = run_locally(&request.verb)? {

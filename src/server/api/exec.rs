@@ -69,6 +69,8 @@ pub(super) async fn serve<B: Backend>(
         return rpc::serve(Arc::clone(executor), access, stdin, output).await;
     }
     let is_rpc = match &request {
+        // A client that cannot tell a node from a host's sshd sends this command to both.
+        ExecRequest::Exec(line) if line == super::RPC_COMMAND.as_bytes() => true,
         // A client on the node's Unix socket does not use SSH, so it cannot request a subsystem. It
         // sends the subsystem's name as its command instead.
         ExecRequest::Exec(line) if access.is_local() => line == RPC_SUBSYSTEM.as_bytes(),

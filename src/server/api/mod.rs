@@ -62,6 +62,9 @@ use paxos_ssh_interface::command::words::verb::Format;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
+/// The command that serves the binary client protocol, on a node and in the shell of its host.
+pub const RPC_COMMAND: &str = "paxos rpc";
+
 /// A client that reads no output for this long is disconnected. Otherwise it would occupy a session
 /// indefinitely, and its unfinished response could keep an old version of the store in memory. This
 /// also affects a user who pipes the output into a pager such as `less` and stops scrolling.

@@ -182,7 +182,7 @@ impl Client {
     }
 
     /// Writes a key with its own lease, and recreates the key whenever it disappears, including
-    /// after an outage.
+    /// after an outage. If the cluster later refuses that, a warning is logged through `tracing`.
     ///
     /// # Errors
     /// Any error from the initial write.

@@ -13,6 +13,7 @@ use super::members::{self, Member};
 use super::session::{Session, random_id};
 use super::ssh_config::{ConfigError, HostBlock, Node, SshConfig};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use paxos_ssh_interface::command::show::answer::Record;
 use paxos_ssh_interface::command::words::request::{TIMEOUT_DEFAULT, parse_id};
 use paxos_ssh_interface::files::environment;
@@ -436,6 +437,11 @@ impl KvClient for Client {
 
     fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// A registration has no caller to return an error to, so it reports through the log.
+    fn warn<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move { warn!("{text}") })
     }
 }
 

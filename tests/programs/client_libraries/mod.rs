@@ -4,4 +4,5 @@ mod examples;
 mod external_package;
 mod fixtures;
 mod python;
+mod registration;
 mod rust;

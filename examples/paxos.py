@@ -1,4 +1,4 @@
-"""A Python client that needs only the standard library and OpenSSH's ssh.
+"""A Python client that needs only the package msgpack and OpenSSH's ssh.
 
 Copy this file into your project. See docs/use/python.md for the manual.
 
@@ -172,6 +172,14 @@ class SessionExpired(NoQuorum):
     """The client's write session has expired. Nothing was written."""
 
 
+class Incomplete(UnknownOutcome):
+    """A frame has only part of a transaction's results. The `txn` command can fetch the rest."""
+
+
+class CertificateLapsed(Denied):
+    """A login was refused because of the certificate's dates, so a renewal will fix it."""
+
+
 def cluster_replaced(oldest: int | None = None) -> Compacted:
     """Returns the error for a revision of a previous cluster."""
     return Compacted("the cluster was replaced by a restore or a new deployment, so the history of "
@@ -185,8 +193,10 @@ def python_hint(hint: str) -> str:
     return hint
 
 
-def failure(code: str, *details: Any, reason: str | None = None) -> Error:
+def failure(code: str, message: str, hint: str, revision: int | None = None, *,
+            reason: str | None = None) -> Error:
     """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
+    details = message, python_hint(hint), revision
     if code == "session_expired":
         return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}
@@ -211,9 +221,6 @@ Fields = Dict[str, Any]
 # How many lines are parsed at once. The objects of many more would not fit in the CPU's cache.
 PARSED_LINES_MAX = 256
 
-# The JSON fields of an entry whose key and value are text.
-TEXT_ENTRY = re.compile(rb'"key":"([^"]*)","value":"([^"]*)","revision":(\d+)')
-
 
 class HasLeaseId:
     """The base class of lease objects, which can be passed wherever a lease id is expected."""
@@ -224,12 +231,46 @@ class HasLeaseId:
 LeaseOrId = Union[str, HasLeaseId]
 
 
-class Entry(NamedTuple):
-    """A key, its value, and the revision of its last change."""
-
+class EntryFields(NamedTuple):
     key: bytes
     value: bytes
     revision: int
+
+
+class Entry(EntryFields):
+    """A key, its value, and the revision of its last change.
+
+    Like `os.stat_result`, it has further attributes that are not part of the tuple. They are None
+    in an entry that was not read from the store.
+    """
+
+    _details: Sequence[Optional[int]] = (None, None, None)
+
+    @property
+    def create_revision(self) -> int | None:
+        """The revision at which the key was created."""
+        return self._details[0]
+
+    @property
+    def version(self) -> int | None:
+        """The number of writes since the key was created."""
+        return self._details[1]
+
+    @property
+    def lease(self) -> str | None:
+        """The id of the key's lease, or None if it has none."""
+        return None if self._details[2] is None else lease_text(self._details[2])
+
+
+class TxnResult(Dict[str, Any]):
+    """The response to a transaction. It is true only if all comparisons held."""
+
+    def __bool__(self) -> bool:
+        return bool(self.get("succeeded"))
+
+    def __repr__(self) -> str:
+        # Without this method, `pprint` would show a false dictionary as empty.
+        return repr(dict(self))
 
 
 class Event(NamedTuple):
@@ -298,32 +339,26 @@ class LockInfo(NamedTuple):
 def field(item: Fields, name: str) -> bytes | None:
     """Returns a key or value from a response. Data that is not UTF-8 arrives as `NAME_base64`."""
     if name in item:
-        text: str = item[name]
-        return text.encode()
+        return as_bytes(item[name])
     encoded = item.get(f"{name}_base64")
     return None if encoded is None else binascii.a2b_base64(encoded)
 
 
 def entry(item: Fields) -> Entry:
     """Converts an item of a response to an `Entry`."""
-    # Lists and views spend much of their time here, so this avoids calls of Python functions.
-    key = item["key"].encode() if "key" in item else field(item, "key") or b""
-    value = item["value"].encode() if "value" in item else field(item, "value") or b""
-    return tuple.__new__(Entry, (key, value, item["revision"]))
+    found = Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
+    lease = int(item["lease"], 16) if item.get("lease") else None
+    found._details = item.get("create_revision"), item.get("version"), lease
+    return found
 
 
-def plain_entries(text: bytes, separator: bytes) -> list[Entry] | None:
-    """Extracts the entries from a series of JSON items, in half the time that parsing them takes.
-
-    Returns None unless every item is an entry without escape sequences and without base64.
-    """
-    # Binary values usually come together, so a look at the beginning avoids most futile searches.
-    if b"\\" in text or b'_base64"' in text[:1000]:
-        return None
-    found = TEXT_ENTRY.findall(text)
-    if len(found) != text.count(separator) + 1:
-        return None
-    return [tuple.__new__(Entry, (key, value, int(revision))) for key, value, revision in found]
+def entries_of(items: Sequence[Sequence[Any]]) -> list[Entry]:
+    """Converts the items of a frame. Lists and views spend most of their time here."""
+    new = tuple.__new__  # This is faster than the constructor.
+    entries = [new(Entry, item[:3]) for item in items]
+    for one, item in zip(entries, items):
+        one._details = item[3:]
+    return entries
 
 
 def change(item: Fields) -> Change:
@@ -353,14 +388,17 @@ def parse_responses(lines: list[bytes]) -> Iterator[Fields]:
 def check_response(response: Fields) -> Fields:
     if "error" in response:
         error = response["error"]
-        hint = python_hint(error["hint"])
-        raise failure(error["code"], error["message"], hint, error.get("revision"),
+        raise failure(error["code"], error["message"], error["hint"], error.get("revision"),
                       reason=error.get("reason"))
     return response
 
 
 def lease_id(lease: LeaseOrId) -> str:
     return lease.id if isinstance(lease, HasLeaseId) else lease
+
+
+def lease_text(number: int) -> str:
+    return f"{number % (1 << 64):016x}"
 
 
 def single_comparisons(condition: Any) -> list[Any]:
@@ -404,15 +442,105 @@ def quoted(word: Text) -> bytes:
     return b"'%b'" % re.sub(rb"(['\\!])", rb"'\\\1'", as_bytes(word))
 
 
-def enclosed(word: Text) -> bytes:
-    """Wraps a word of a batch line in one pair of quotes, so that a node can detect truncation.
+# ---- _frames.py ----
+# The frames of the binary client protocol, which src/interface/wire/rpc.rs defines.
+#
+# A frame has a length, a format version and a kind. The body of a request or a response has another
+# version and kind, and then a MessagePack array. An enum's variant is encoded as its name, or as a
+# map from its name to its fields.
 
-    A shell would expand the result, so use `quoted` for a command.
-    """
-    data = word.encode() if isinstance(word, str) else word
-    if b"'" not in data:
-        return b"'%b'" % data
-    return b'"%b"' % data.replace(b"\\", b"\\\\").replace(b'"', b'\\"')
+try:
+    import msgpack  # type: ignore[import-untyped, import-not-found, unused-ignore]
+except ImportError as missing:
+    raise ImportError("the paxos client needs the package msgpack; run: pip install msgpack",
+                      name="msgpack") from missing
+
+# The name of the protocol as an SSH subsystem, and as a command on a local socket.
+RPC_SUBSYSTEM = b"paxos-rpc-2"
+# The command that serves the protocol where ssh may reach a host's sshd instead of a node.
+RPC_COMMAND = b"paxos rpc"
+
+FRAME_HEADER = struct.Struct(">IBB")
+FRAME_BYTES_MAX = 16 << 20
+FORMAT_VERSION = 1
+GREETING, REQUEST, RESPONSE = 1, 3, 4
+# The kinds of requests, and those of responses.
+PUT, DELETE, ANY_REQUEST = 1, 2, 5
+WRITTEN, ANY_RESPONSE, EVENTS, FAILED = 1, 5, 6, 7
+
+# Each of these numbers takes eight bytes, so a response has it at a fixed offset.
+FRAME_IDS = itertools.count(1 << 32)
+FRAME_ID = struct.Struct(">4xQ")
+
+# A frame has no field for the reason of a failure. These words of the message stand for it, and
+# are part of the protocol.
+REASON_WORDS = {
+    ("compacted", "replaced"): "the cluster was replaced by a restore or a new deployment",
+    ("busy", "rate_limited"): "this user writes more than its rate allows (paxos_limits)",
+    ("no_quorum", "behind"): "this node has fallen behind the cluster",
+}
+
+
+class Frame(NamedTuple):
+    """A request. `convert` turns the fields of its response into a dictionary."""
+
+    kind: int
+    fields: Sequence[object]
+    convert: Callable[[Any], Fields]
+
+    def pack(self, frame_id: int, timeout: float, request_id: str | None) -> bytes:
+        head = frame_id, int(timeout * 1000)
+        if self.kind == ANY_REQUEST:
+            body: bytes = msgpack.packb((*head, request_id, *self.fields), use_bin_type=True)
+        else:
+            body = msgpack.packb((*head, *self.fields, request_id), use_bin_type=True)
+        kinds = FORMAT_VERSION, REQUEST, FORMAT_VERSION, self.kind
+        return struct.pack(">IBBBB", len(body) + 4, *kinds) + body
+
+    def read(self, body: bytes) -> Fields:
+        """Decodes the response. Raises the node's error, or ValueError for an invalid response."""
+        try:
+            fields = msgpack.unpackb(memoryview(body)[2:], use_list=False, raw=False)[1:]
+            if body[1] == FAILED:
+                code, message, hint, revision = fields
+                reason = next((name for (its_code, name), words in REASON_WORDS.items()
+                               if its_code == code and words in message), None)
+                code = "not_found" if code == "no_lease" else code
+                raise failure(code, message, hint, revision, reason=reason)
+            if body[1] == ANY_RESPONSE:
+                (fields,) = fields[0].values()
+            return self.convert(fields)
+        except (TypeError, LookupError, AttributeError, msgpack.UnpackException) as error:
+            raise ValueError("the response does not match the request") from error
+
+
+def any_request(name: str, fields: object, convert: Callable[[Any], Fields]) -> Frame:
+    return Frame(ANY_REQUEST, ({name: fields},), convert)
+
+
+def take_frame(unread: bytearray) -> tuple[int, bytes] | None:
+    """Removes the first frame if it is complete, and returns its kind and its body."""
+    if len(unread) < FRAME_HEADER.size:
+        return None
+    length, version, kind = FRAME_HEADER.unpack_from(unread)
+    if version != FORMAT_VERSION or not 2 <= length <= FRAME_BYTES_MAX:
+        raise ValueError("the frame is invalid")
+    if len(unread) < 4 + length:
+        return None
+    with memoryview(unread) as view:
+        body = bytes(view[FRAME_HEADER.size:4 + length])
+    del unread[:4 + length]
+    return kind, body
+
+
+def response_id(body: bytes | bytearray) -> int | None:
+    """Returns the id of a response, given the start of its body."""
+    return FRAME_ID.unpack_from(body)[0] if len(body) >= FRAME_ID.size else None
+
+
+def greeted_cluster(body: bytes) -> str | None:
+    """Returns the cluster's ID, which follows the version in a greeting if the server knows it."""
+    return body[2:18].hex() if len(body) >= 18 else None
 
 
 # ---- _txn.py ----
@@ -513,6 +641,387 @@ class Op:
         return {"op": "txn", "if": compares, "then": then, "else": otherwise}
 
 
+# ---- _txn_frames.py ----
+# Converts the dictionaries of a transaction to the fields of a frame, and its results back.
+#
+# The dictionaries are those of the `txn` command's JSON. Anything that this module does not accept
+# raises one of `INVALID`. The client then sends the JSON, and the node explains the mistake.
+
+INVALID = (ValueError, TypeError, LookupError, OverflowError)
+
+U64_MAX = (1 << 64) - 1
+LEASE_DIGITS = re.compile("[0-9a-fA-F]{1,16}")
+RELATIONS = {"=": "Equal", "==": "Equal", "!=": "NotEqual", "<": "Less", ">": "Greater"}
+COMPARED_NUMBERS = {"revision": "Revision", "create_revision": "CreateRevision",
+                    "version": "Version"}
+
+# A node cuts results off at this size. It counts these overheads for each result and each item.
+RESULTS_BYTES_MAX, RESULT_OVERHEAD, ITEM_OVERHEAD = 4 << 20, 16, 48
+
+
+def integer(number: object, least: int = 0, most: int = U64_MAX) -> int:
+    if type(number) is not int or not least <= number <= most:
+        raise ValueError("not a number in range")
+    return number
+
+
+def not_empty(text: Any) -> bytes:
+    if not (data := as_bytes(text)):
+        raise ValueError("empty")
+    return data
+
+
+def lease_number(lease: Any) -> int:
+    """Returns a lease's id as the signed number that frames contain."""
+    if not LEASE_DIGITS.fullmatch(text := lease_id(lease)):
+        raise ValueError("not a lease id")
+    number = integer(int(text, 16), 1)
+    return number - (number >> 63 << 64)
+
+
+def range_read(keys: Fields, after: bytes | None = None, revision: int | None = None,
+               limit: int | None = None, detail: str = "Values") -> Fields:
+    return {"Get": (keys, after, revision, limit, detail, "Key", False, (0, U64_MAX), (0, U64_MAX))}
+
+
+def encode_txn(compares: Any, then: Any, otherwise: Any) -> Sequence[Any]:
+    if not all(isinstance(part, (list, tuple)) for part in (compares, then, otherwise)):
+        raise TypeError("not a list")
+    return ([encode_all(one, encode_compare) for it in compares for one in single_comparisons(it)],
+            [encode_all(one, encode_operation) for one in then],
+            [encode_all(one, encode_operation) for one in otherwise])
+
+
+def encode_all(given: object, encode: Callable[[Fields], object]) -> object:
+    """Encodes a dictionary. `encode` removes the fields that it knows, and none may remain."""
+    if not isinstance(given, dict):
+        raise TypeError("not a dictionary")
+    encoded = encode(rest := dict(given))
+    if rest:
+        raise ValueError("an unexpected field")
+    return encoded
+
+
+def pop_bytes(fields: Fields, name: str) -> bytes | None:
+    if name in fields:
+        return as_bytes(fields.pop(name))
+    if f"{name}_base64" in fields:
+        return base64.b64decode(fields.pop(f"{name}_base64"), validate=True)
+    return None
+
+
+def pop_flag(fields: Fields, name: str) -> bool:
+    if not isinstance(flag := fields.pop(name, False), bool):
+        raise TypeError("not a flag")
+    return flag
+
+
+def pop_number(fields: Fields, name: str) -> int | None:
+    return integer(fields.pop(name)) if name in fields else None
+
+
+def pop_keys(fields: Fields) -> Fields:
+    if (prefix := pop_bytes(fields, "prefix")) is not None:
+        return {"Prefix": prefix}
+    key, end = not_empty(pop_bytes(fields, "key")), pop_bytes(fields, "before")
+    return {"Key": key} if end is None else {"Between": (key, not_empty(end))}
+
+
+def encode_compare(fields: Fields) -> object:
+    keys = pop_keys(fields)
+    if "absent" in fields:
+        return keys, "Equal" if pop_flag(fields, "absent") else "Greater", {"CreateRevision": 0}
+    relation = RELATIONS[fields.pop("is", "=")]
+    for name, target in COMPARED_NUMBERS.items():
+        if name in fields:
+            return keys, relation, {target: pop_number(fields, name)}
+    if (value := pop_bytes(fields, "value")) is not None:
+        return keys, relation, {"Value": value}
+    lease = fields.pop("lease")
+    return keys, relation, {"Lease": 0 if lease == "0" else lease_number(lease)}
+
+
+def encode_operation(fields: Fields) -> object:
+    name = fields.pop("op")
+    if name == "txn":
+        return {"Txn": encode_txn(*(fields.pop(part, ()) for part in ("if", "then", "else")))}
+    keys = pop_keys(fields)
+    if name == "put":
+        if (value := pop_bytes(fields, "value")) is None:
+            raise ValueError("no value")
+        lease: object = "None"
+        if "lease" in fields:
+            lease = {"Lease": lease_number(fields.pop("lease"))}
+        elif "ttl_seconds" in fields:
+            lease = {"Ttl": integer(fields.pop("ttl_seconds"), 1)}
+        return {"Put": (keys["Key"], value, lease, pop_flag(fields, "prev"))}
+    if name == "delete" and (keys.get("Prefix") != b"" or pop_flag(fields, "all")):
+        return {"Delete": (keys, pop_flag(fields, "prev"))}
+    if name != "get":
+        raise ValueError("not an operation")
+    after = pop_bytes(fields, "after")
+    detail = "Keys" if pop_flag(fields, "keys_only") else "Values"
+    return range_read(keys, None if after is None else not_empty(after),
+                      pop_number(fields, "revision"), pop_number(fields, "limit"),
+                      "Count" if pop_flag(fields, "count") else detail)
+
+
+class ResultDecoder:
+    """Converts the response to an encoded transaction. Raises `Incomplete` if it was cut off."""
+
+    def __init__(self, txn: Sequence[Any]) -> None:
+        self._txn, self._bytes = txn, 0
+
+    def decode(self, fields: Any) -> Fields:
+        succeeded, revision, results = fields
+        self._bytes = 0
+        if results is not None:
+            decoded = self._results(self._txn, succeeded, results)
+            if self._bytes < RESULTS_BYTES_MAX:
+                return {"ok": True, "succeeded": succeeded, "revision": revision,
+                        "results": decoded}
+        raise Incomplete(f"the transaction ran at revision {revision}, but not all of its results "
+                         "have arrived", "repeat the call with its request_id")
+
+    def _results(self, txn: Sequence[Any], succeeded: bool, results: Any) -> list[Fields]:
+        self._bytes += RESULT_OVERHEAD * len(results)
+        return [*map(self._result, txn[1 if succeeded else 2], results)]
+
+    def _result(self, operation: Fields, result: Fields) -> Fields:
+        if "Put" in result:
+            (previous,) = result["Put"]
+            return {"op": "put", **({"previous": self._item(previous)} if previous else {})}
+        if "Delete" in result:
+            count, previous = result["Delete"]
+            wanted = {"previous": [*map(self._item, previous)]} if operation["Delete"][1] else {}
+            return {"op": "delete", "deleted": count, **wanted}
+        if "Get" in result:
+            items, count, more = result["Get"]
+            items = [self._item(item, operation["Get"][4] == "Values") for item in items]
+            return {"op": "get", "count": count, "items": items, "more": more}
+        succeeded, results = result["Txn"]
+        return {"op": "txn", "succeeded": succeeded,
+                "results": self._results(operation["Txn"], succeeded, results)}
+
+    def _item(self, item: Any, has_value: bool = True) -> Fields:
+        key, value, revision, create_revision, version, lease = item
+        self._bytes += len(key) + len(value) + ITEM_OVERHEAD
+        return {**text_field("key", key), **(text_field("value", value) if has_value else {}),
+                "revision": revision, "create_revision": create_revision, "version": version,
+                **({} if lease is None else {"lease": lease_text(lease)})}
+
+
+def text_field(name: str, data: bytes) -> Fields:
+    try:
+        return {name: data.decode()}
+    except UnicodeDecodeError:
+        return {f"{name}_base64": base64.b64encode(data).decode()}
+
+
+# ---- _messages.py ----
+# The requests that the client sends. Most are a frame, and all can be written as a command.
+#
+# A request is sent as a command only where its frame cannot serve:
+#
+# * The node runs a recipe of several steps, such as a wait for a lock, or the completion of a
+#   large transaction's results.
+# * An argument is unusual or invalid, so the node must interpret it or explain the mistake.
+# * There is no link: no thread can be started, a sidecar has no capacity for another long-lived
+#   connection, or a host's `paxos` command is of release 0.7.0.
+
+# A command receives data larger than this on standard input instead of as an argument.
+OPERAND_BYTES_MAX = 8192
+
+# The node's limits for locks and leases.
+LOCK_NAME_BYTES_MAX, HOLDERS_MAX, TTL_SECONDS_MIN = 4078, 1024, 2
+
+
+class Request:
+    """A command, and a function that builds the equivalent frame.
+
+    `data` returns a final operand that may be sent on stdin instead. `convert` makes the command's
+    response look like that of the frame.
+    """
+
+    request_id: str | None = None
+
+    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
+                 frame: Callable[[], Frame] | None = None, data: Callable[[], bytes] | None = None,
+                 convert: Callable[[Fields], Fields] = dict) -> None:
+        self.verb, self.operands, self.flags = verb, operands, flags
+        self.data, self.convert = data, convert
+        try:
+            self.frame = frame() if frame else None
+        except INVALID:
+            self.frame = None
+
+    def command(self, timeout: float) -> tuple[bytes, bytes]:
+        """Returns the command line and its standard input."""
+        flags = [*self.flags, *([f"--request-id={self.request_id}"] if self.request_id else [])]
+        words = [b"paxos %b -ojson --timeout=%.2f" % (self.verb.encode(), timeout),
+                 *map(quoted, flags), b"--", *map(quoted, self.operands)]
+        if not self.data:
+            return b" ".join(words), b""
+        data = self.data()
+        if len(data) > OPERAND_BYTES_MAX or b"\0" in data or data == b"-":
+            return b" ".join([*words, b"-"]), data
+        return b" ".join([*words, quoted(data)]), b""
+
+
+def revision_fields(fields: Any) -> Fields:
+    """Converts the response to a plain write, whose last field is the revision."""
+    return {"revision": fields[-1]}
+
+
+def page_fields(fields: Any) -> Fields:
+    items, _count, more = fields[2][0]["Get"]
+    return {"revision": fields[1], "items": entries_of(items), "more": more}
+
+
+def read_frame(reads: Sequence[Fields], convert: Callable[[Any], Fields]) -> Frame:
+    """Keys are read by a transaction, because only its results include their leases."""
+    return any_request("Txn", (((), reads, ()), "Linearizable"), convert)
+
+
+def whole_seconds(seconds: Any) -> int:
+    return integer(math.ceil(seconds), 1)
+
+
+def revision_request() -> Request:
+    return Request("txn", ["{}"], (), lambda: read_frame((), lambda it: {"revision": it[1]}))
+
+
+def get_request(key: Text) -> Request:
+    """The response has the entry in "items". A frame's response has none for a missing key."""
+    return Request("get", [key], (),
+                   lambda: read_frame([range_read({"Key": not_empty(key)})], page_fields),
+                   convert=lambda item: {"items": [entry(item)]})
+
+
+def get_at_request(key: Text, revision: int) -> Request:
+    def frame() -> Frame:
+        read = range_read({"Key": not_empty(key)}, None, integer(revision, 1))
+        return read_frame([read], page_fields)
+    return Request("get", [key], [f"--revision={revision}"], frame,
+                   convert=lambda item: {"items": [entry(item)]})
+
+
+def list_request(prefix: Text, limit: int | None, after: bytes | None = None,
+                 revision: int | None = None) -> Request:
+    def frame() -> Frame:
+        read = range_read({"Prefix": as_bytes(prefix)}, after, revision, integer(limit, 1))
+        return read_frame([read], page_fields)
+    flags: list[Text] = [] if limit is None else [f"--limit={limit}"]
+    flags += [b"--after=" + after, f"--revision={revision}"] if after else []
+    return Request("list", [prefix], flags, frame,
+                   convert=lambda page: {**page, "items": [*map(entry, page["items"])]})
+
+
+def count_request(prefix: Text) -> Request:
+    return Request("list", [prefix], ["--count"], lambda: any_request(
+        "List", (as_bytes(prefix), None, None, "Count", "Linearizable", "Newest"),
+        lambda fields: {"count": fields[0]}))
+
+
+def put_request(key: Text, value: Text) -> Request:
+    return Request("put", [key], (), lambda: Frame(
+        PUT, (not_empty(key), as_bytes(value), (0, b"", 0)), revision_fields),
+        lambda: as_bytes(value))
+
+
+def cas_request(key: Text, revision: int, value: Text) -> Request:
+    def frame() -> Frame:
+        # The conditions "unchanged since this revision" and "absent".
+        condition = (3, b"", revision) if integer(revision) else (1, b"", 0)
+        return Frame(PUT, (not_empty(key), as_bytes(value), condition), revision_fields)
+    return Request("put", [key], [f"--if-revision={revision}"], frame, lambda: as_bytes(value))
+
+
+def expiring_put_request(key: Text, value: Text, lease: LeaseOrId | None,
+                         ttl: float | None) -> Request:
+    def frame() -> Frame:
+        expiry = {"Lease": lease_number(lease)} if lease else {"Ttl": whole_seconds(ttl)}
+        return any_request("Put", (not_empty(key), as_bytes(value), "Always", expiry),
+                           revision_fields)
+    flag = f"--lease={lease_id(lease)}" if lease else f"--ttl={ttl}"
+    return Request("put", [key], [flag], frame, lambda: as_bytes(value))
+
+
+def delete_request(key: Text) -> Request:
+    return Request("delete", [key], (),
+                   lambda: Frame(DELETE, (not_empty(key), (0, b"", 0)), revision_fields))
+
+
+def delete_prefix_request(prefix: Text) -> Request:
+    return Request("delete", [prefix], ["--prefix"], lambda: any_request(
+        "DeleteRange", {"Prefix": not_empty(prefix)}, revision_fields))
+
+
+def compact_request(revision: int) -> Request:
+    return Request("compact", [str(revision)], (),
+                   lambda: any_request("Compact", integer(revision, 1), revision_fields))
+
+
+def txn_request(compares: Sequence[Fields], then: Sequence[Fields],
+                otherwise: Sequence[Fields]) -> Request:
+    def frame() -> Frame:
+        txn = encode_txn(compares, then, otherwise)
+        return any_request("Txn", (txn, "Linearizable"), ResultDecoder(txn).decode)
+
+    def text() -> bytes:
+        return json.dumps(with_base64({"if": compares, "then": then, "else": otherwise})).encode()
+    return Request("txn", [], (), frame, text)
+
+
+def lease_fields(fields: Any) -> Fields:
+    return {"lease": lease_text(fields[0]), "ttl_seconds": fields[1]}
+
+
+def grant_request(lease: str, ttl: float, note: str) -> Request:
+    def frame() -> Frame:
+        fields = lease_number(lease), whole_seconds(ttl), note
+        return any_request("GrantLease", fields, lease_fields)
+    return Request("lease", ["grant", str(ttl)], [f"--id={lease}", f"--note={note}"], frame)
+
+
+def contend_request(lease: str, ttl: float, note: str, operands: Sequence[Text],
+                    holders: int | None) -> Request:
+    """Grants a lease and joins a lock's queue. `operands` are the name and an election's value.
+
+    The response has a token if the lock is evidently held. Otherwise a command must ask the node.
+    """
+    def frame() -> Frame:
+        name, count = not_empty(operands[0]), 1 if holders is None else holders
+        integer(len(name), 1, LOCK_NAME_BYTES_MAX)
+        value = b"%d" % count if integer(count, 1, HOLDERS_MAX) > 1 else b""
+        value = as_bytes(operands[1]) if operands[1:] else value
+        number, seconds = lease_number(lease), whole_seconds(ttl)
+
+        def convert(fields: Any) -> Fields:
+            joined = {"lease": lease, "ttl_seconds": max(seconds, TTL_SECONDS_MIN)}
+            # The last result has the keys under the lock's name, starting with the newest.
+            queue, _count, more = fields[2][-1]["Get"] if fields[2] else ([], 0, True)
+            has_room = not more and 0 < len(queue) <= count and all(it[1] == value for it in queue)
+            if has_room and queue[0][5] == number:
+                joined.update(key=queue[0][0], token=queue[0][3])
+            return joined
+        return any_request("Contend", ((name, number, value, count), seconds, note), convert)
+    flags: list[Text] = [f"--id={lease}", f"--note={note}"]
+    flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
+    flags += [] if holders is None else [f"--holders={holders}"]
+    return Request("lease", ["grant", str(ttl)], flags, frame)
+
+
+def renew_request(lease: str) -> Request:
+    return Request("lease", ["renew", lease], (),
+                   lambda: any_request("RenewLease", lease_number(lease), lease_fields))
+
+
+def revoke_request(lease: str) -> Request:
+    return Request("lease", ["revoke", lease], (),
+                   lambda: any_request("RevokeLease", lease_number(lease), revision_fields))
+
+
 # ---- _waiting.py ----
 # Waiting primitives, which are the only difference between the blocking and asyncio clients.
 #
@@ -560,6 +1069,9 @@ class Waiting:
 
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
+
+    async def let_others_run(self) -> None:
+        pass
 
     async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
         wait_until_ready(stream, seconds, to_write)
@@ -823,8 +1335,10 @@ class SshConfig:
         self._read(path, [], [])
         self.nodes = self._find_nodes()
         self.indirect = {node for node in self.nodes if self._hops(node)}
+        # The nodes that ssh may reach through the `paxos` command on their host.
+        self.on_hosts = {node for node in self.nodes if not self._cluster(node)}
         # The nodes for which ssh may log in to an sshd: a bastion's, or that of the node's host.
-        self.behind_sshd = self.indirect | {node for node in self.nodes if not self._cluster(node)}
+        self.behind_sshd = self.indirect | self.on_hosts
 
     def is_stale(self) -> bool:
         return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())
@@ -1107,7 +1621,7 @@ def certificate_fault(path: str) -> str | None:
 
 
 # ---- _channel.py ----
-# Runs one command on a node, through ssh or a local socket, and reads its output line by line.
+# Runs one command on a node, through ssh or a local socket, and reads its output.
 
 # Matches the ssh errors that occur before the command is sent.
 NOT_SENT = "connect to host|resolve hostname|banner exchange|verification failed"
@@ -1157,10 +1671,20 @@ class Channel(ProcessBound):
         self.lines: collections.deque[bytes] = collections.deque()
         self.ended = False
         self.errors = b""
-        # When output last arrived. Before any output, it is when the command was started. Parsing
-        # a list also advances it, because that time must not count as the node's silence.
+        # When output last arrived. Before any output, it is when the command was started.
         self.started = self.heard = time.monotonic()
+        # The output that is not a whole line yet. For a binary channel, it is all unread output.
         self.partial = bytearray()
+        self.is_binary = False
+
+    @property
+    def status(self) -> int | None:
+        """The command's exit status, if it is known."""
+        return None
+
+    def as_input(self, data: bytes) -> bytes:
+        """Returns what must be written to `stream`, so that the command reads `data`."""
+        return data
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
         """Returns the next output line, or None at the deadline or at the end of the output."""
@@ -1229,7 +1753,7 @@ class Channel(ProcessBound):
         await waiting.ready(self.stream, seconds)
 
     def _take(self, data: bytes) -> None:
-        if b"\n" not in data:  # Searching is much faster than splitting.
+        if self.is_binary or b"\n" not in data:  # Searching is much faster than splitting.
             self.partial += data
             return
         *whole, rest = data.split(b"\n")
@@ -1254,6 +1778,7 @@ class SshChannel(Channel):
                  stdin: bytes | None, certificates: Sequence[str], behind_sshd: bool) -> None:
         super().__init__(node)
         self._certificates = [os.path.join(folder or "", path) for path in certificates]
+        self._stamps = [*map(file_stamp, self._certificates)]
         self._drained = 0.0
         self._is_logging_in, self._is_stopped = behind_sshd, False
         self._login_deadline = time.monotonic() + LOGIN_SECONDS_MAX
@@ -1284,6 +1809,10 @@ class SshChannel(Channel):
                 raise NoProgram("ssh not found in PATH", "install the OpenSSH client") from error
             raise local_error("start ssh", error) from error
 
+    @property
+    def status(self) -> int | None:
+        return self._ssh.returncode
+
     def receive(self) -> None:
         super().receive()
         now = time.monotonic()
@@ -1308,9 +1837,12 @@ class SshChannel(Channel):
         is_local = re.search(SSH_LOCAL, reason) or (
             self._is_logging_in and "Host key verification failed" in reason)
         if not is_local and re.search(r"Permission denied \(|Too many authentication", reason):
-            faults = filter(None, map(certificate_fault, self._certificates))
-            return Denied(f"the login for {self.node} was refused: {reason}",
-                          next(faults, "check the key and the certificate in the ssh_config"))
+            fault = next(filter(None, map(certificate_fault, self._certificates)), None)
+            # ssh may have read the certificate just before it was renewed.
+            has_lapsed = fault or self._stamps != [*map(file_stamp, self._certificates)]
+            return (CertificateLapsed if has_lapsed else Denied)(
+                f"the login for {self.node} was refused: {reason}",
+                fault or "check the key and the certificate in the ssh_config")
         if not is_local and re.search(NOT_SENT, reason):
             return super().failure(NoQuorum)
         status = self._ssh.returncode
@@ -1371,19 +1903,19 @@ class SocketChannel(Channel):
     """A command sent over a Unix socket.
 
     An explicit frame marks the end of the input, so the server cannot mistake a broken connection
-    for complete input.
+    for complete input. If `stdin` is None, the input stays open.
     """
 
-    def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
+    def __init__(self, path: str, command: bytes, stdin: bytes | None) -> None:
         super().__init__(path)
         if len(command) > CHUNK_BYTES_MAX:
             error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
-        chunks = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
-        self._unsent = memoryview(b"".join(
-            CHUNK_HEADER.pack(kind, len(data)) + data
-            for kind, data in [(COMMAND, command), *chunks, (STDIN_END, b"")]))
+        chunks = [CHUNK_HEADER.pack(COMMAND, len(command)), command]
+        if stdin is not None:
+            chunks += self.as_input(stdin), CHUNK_HEADER.pack(STDIN_END, 0)
+        self._unsent = memoryview(b"".join(chunks))
         self._unread = bytearray()
         self._status: int | None = None
         try:
@@ -1403,6 +1935,10 @@ class SocketChannel(Channel):
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
         self._send()
+
+    def as_input(self, data: bytes) -> bytes:
+        chunks = [data[at:at + READ_BYTES] for at in range(0, len(data), READ_BYTES)]
+        return b"".join([CHUNK_HEADER.pack(STDIN, len(chunk)) + chunk for chunk in chunks])
 
     async def succeeded(self, waiting: Waiting) -> bool:
         return self._status == 0
@@ -1508,68 +2044,8 @@ def connect_unix(stream: socket.socket, path: str) -> None:
         os.close(folder)
 
 
-# ---- _listing.py ----
-# Parses the response to a list, which is one long line, while the rest of it is still arriving.
-
-ITEMS_START = b'"items":['
-# The items start within this many bytes, after the fields "id", "ok" and "revision".
-HEAD_BYTES_MAX = 100
-# This cannot occur within a key or a value, because JSON escapes their quotes.
-ITEM_SEPARATOR = b'},{"key'
-
-
-class Listing:
-    """The entries of one response."""
-
-    def __init__(self) -> None:
-        self._entries: list[Entry] = []
-        # The time spent on parsing, during which the client did not wait for the node.
-        self.seconds = 0.0
-
-    def take(self, partial: bytearray) -> bool:
-        """Converts a chunk of items and removes it from an incomplete line. Returns True if so."""
-        head = partial.find(ITEMS_START, 0, HEAD_BYTES_MAX)
-        # Search only the latest bytes, so that a large value is not searched many times.
-        if head < 0 or partial.rfind(ITEM_SEPARATOR, -READ_BYTES) < 0:
-            return False
-        first = head + len(ITEMS_START)
-        rest = self._convert_chunk(partial, first)
-        # A bytearray shrinks at its start without moving the bytes that follow, unlike with `del`.
-        partial[:rest] = partial[:first]
-        return True
-
-    def complete(self, line: bytes) -> Fields:
-        """Parses what `take` has left of a line. The items of the result are all the entries."""
-        head = line.find(ITEMS_START, 0, HEAD_BYTES_MAX)
-        if head >= 0:
-            first = rest = head + len(ITEMS_START)
-            last_separator = line.rfind(ITEM_SEPARATOR)
-            while rest < last_separator:
-                rest = self._convert_chunk(line, rest)
-            line = line[:first] + line[rest:]
-        response = parse_response(line)
-        self._entries += map(entry, response["items"])
-        return {**response, "items": self._entries}
-
-    def _convert_chunk(self, line: bytes | bytearray, start: int) -> int:
-        """Converts some items from `start`, which a separator must follow. Returns the next start.
-
-        Parsing copies the text several times, so a chunk is only about as long as one read.
-        """
-        started = time.monotonic()
-        separator = line.find(ITEM_SEPARATOR, start + READ_BYTES)
-        if separator < 0:
-            separator = line.rfind(ITEM_SEPARATOR, start)
-        comma = separator + 1
-        items = bytes(line[start:comma])
-        entries = plain_entries(items, ITEM_SEPARATOR)
-        self._entries += entries or map(entry, json.loads(f"[{items.decode()}]"))
-        self.seconds += time.monotonic() - started
-        return comma + 1
-
-
 # ---- _attempt.py ----
-# One attempt of a request: a line on a shared connection, or a standalone command.
+# One attempt of a request: a frame on a shared connection, or a standalone command.
 
 # The extra time to wait for a response after the request's timeout has expired on the node.
 GRACE_SECONDS = 0.5
@@ -1578,9 +2054,8 @@ GRACE_SECONDS = 0.5
 class Attempt:
     """A request in flight. `lost` is the exception to raise if it gets no response."""
 
-    def __init__(self, node: str, timeout: float, lost: type[Error], is_list: bool) -> None:
+    def __init__(self, node: str, timeout: float, lost: type[Error]) -> None:
         self.node, self.lost = node, lost
-        self._listing = Listing() if is_list else None
         self.started = time.monotonic()
         self._deadline = self.started + timeout + GRACE_SECONDS
         # False as long as it is certain that the node has not received the request.
@@ -1589,8 +2064,6 @@ class Attempt:
     async def wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         """Returns the response, or None after at most `seconds`. Raises the attempt's error."""
         left = self._deadline - time.monotonic()
-        if self._listing:
-            left += self._listing.seconds
         response = await self._wait(waiting, max(min(seconds, left), 0))
         if response is None and left <= 0:
             raise self.abandon()
@@ -1612,9 +2085,6 @@ class Attempt:
     def close(self) -> None:
         raise NotImplementedError
 
-    def _parse(self, line: bytes) -> Fields:
-        return self._listing.complete(line) if self._listing else parse_response(line)
-
     async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         raise NotImplementedError
 
@@ -1622,10 +2092,10 @@ class Attempt:
 class CommandAttempt(Attempt):
     """A standalone command. It returns its permit, if it has one, when it is closed."""
 
-    def __init__(self, channel: Channel, timeout: float, lost: type[Error], is_list: bool,
-                 permits: FairSemaphore | None) -> None:
-        super().__init__(channel.node, timeout, lost, is_list)
-        self._channel, self._permits = channel, permits
+    def __init__(self, channel: Channel, timeout: float, lost: type[Error],
+                 convert: Callable[[Fields], Fields], permits: FairSemaphore | None) -> None:
+        super().__init__(channel.node, timeout, lost)
+        self._channel, self._convert, self._permits = channel, convert, permits
 
     def is_delayed_by_link(self) -> bool:
         return time.monotonic() < self._channel.heard + GRACE_SECONDS
@@ -1642,12 +2112,7 @@ class CommandAttempt(Attempt):
         await channel.receive_within(waiting, seconds)
         try:
             if channel.lines:
-                return self._parse(channel.lines.popleft())
-            # Reading comes first, because a sidecar fetches a page only after it has sent the last.
-            while self._listing and not channel.has_output():
-                if not self._listing.take(channel.partial):
-                    break
-                channel.heard = time.monotonic()
+                return self._convert(parse_response(channel.lines.popleft()))
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
         if channel.ended:
@@ -1657,12 +2122,18 @@ class CommandAttempt(Attempt):
 
 
 # ---- _link.py ----
-# A long-lived `paxos batch` connection, on which the requests of all threads are pipelined.
+# A long-lived connection for frames, on which the requests of all threads are pipelined.
 
-BATCH_COMMAND = b"paxos batch --raw --window=1024"
-BATCH_LINE_MAX = (2 << 20) + (60 << 10)
-ID_PREFIX = b'{"id":"'
-ID_BYTES_MAX = 32
+# The exit status of a `paxos` command that does not know the subcommand `rpc`.
+USAGE_STATUS = 64
+
+
+class Follower(Protocol):
+    """A series of requests on a link. The link's thread calls these methods."""
+
+    def respond(self, body: bytes) -> None: ...
+
+    def wake(self) -> None: ...
 
 
 class Link:
@@ -1676,20 +2147,22 @@ class Link:
         self.channel, self._idle_seconds = channel, idle_seconds
         self.node = channel.node
         self.is_usable = True
-        self.is_open = self.was_asked = self._has_ended = False
-        self.started = self._used = time.monotonic()
-        # When a large upload last advanced, and when the last response arrived.
+        channel.is_binary = True
+        # Calls are held back until the server's greeting opens the link. If connecting fails, it is
+        # therefore certain that no write was applied.
+        self.is_open = self.was_asked = self.has_ended = False
+        self.started = self.used = time.monotonic()
+        self.cluster_id: str | None = None
+        self.followers: set[Follower] = set()
+        # The unanswered requests of followers, including those of followers that have left.
+        self._followed: dict[int, Follower] = {}
+        # When a large upload last advanced, and when the last response to a call arrived.
         self._uploaded = self._responded = 0.0
-        self._ids = itertools.count(1)
-        self._callers: dict[bytes, Wakeup] = {}
-        self._responses: dict[bytes, bytes] = {}
-        self._listings: dict[bytes, Listing] = {}
+        self._callers: dict[int, Wakeup] = {}
+        self._responses: dict[int, tuple[bytes, str | None]] = {}
         self._unsent: collections.deque[bytes] = collections.deque()
         self._writing = threading.Lock()
         try:
-            # Requests are held back until the node responds to this handshake. If connecting fails,
-            # it is therefore certain that no write was applied.
-            self._send(b"@0 version\n")
             start_thread("answers", self._read)
         except BaseException:
             channel.close()
@@ -1701,15 +2174,40 @@ class Link:
         if not self._is_in_use():
             self.channel.stop()
 
-    def _is_in_use(self) -> bool:
-        return bool(self._callers)
+    def lacks_frames(self) -> bool:
+        """Returns whether the link has failed because the server has no command for frames."""
+        return self.has_ended and not self.is_open and self.channel.status == USAGE_STATUS
 
-    def _send(self, line: bytes) -> None:
-        self._unsent.append(line)
+    def failure(self, lost: type[Error]) -> Error:
+        """Returns the exception for a request that got no response before the link ended."""
+        if self.lacks_frames():
+            return NoQuorum(f"the paxos command at {self.node} does not serve frames")
+        return self.channel.failure(lost, not self.is_open)
+
+    def follow(self, follower: Follower, frame_id: int, frame: bytes) -> None:
+        """Sends a follower's next request. It must not write, because the link may not be open."""
+        self._followed[frame_id] = follower
+        self._send(frame)
+
+    def follower_count(self) -> int:
+        """Returns how many requests the followers may have in flight at once."""
+        return len(self.followers.union(self._followed.copy().values()))
+
+    def leave(self) -> None:
+        """Records that a caller or a follower no longer uses the link."""
+        self.used = time.monotonic()
+        if not self.is_usable:
+            self.retire()
+
+    def _is_in_use(self) -> bool:
+        return bool(self._callers or self.followers)
+
+    def _send(self, frame: bytes) -> None:
+        self._unsent.append(self.channel.as_input(frame))
         try:
             self._flush()
         except BaseException as error:
-            # A partial line may have been sent, so the connection must not be used again.
+            # A partial frame may have been sent, so the connection must not be used again.
             self.is_usable = False
             self.channel.stop()
             if not isinstance(error, (OSError, Error)):
@@ -1743,66 +2241,66 @@ class Link:
         self._send(b"")
 
     def _read(self) -> None:
-        channel, start = self.channel, len(ID_PREFIX)
+        channel = self.channel
         try:
             while not channel.ended:
                 with contextlib.suppress(OSError):  # eventlet raises this in a forked child.
                     wait_until_ready(channel.stream, min(self._idle_seconds, 60))
-                if time.monotonic() > self._used + self._idle_seconds and not self._is_in_use():
+                if time.monotonic() > self.used + self._idle_seconds and not self._is_in_use():
                     self.retire()
                 channel.receive()
-                while channel.lines:
-                    line = channel.lines.popleft()
-                    if not line.startswith(ID_PREFIX):
-                        continue
-                    name = line[start:line.find(b'"', start)]
-                    if name in self._callers:
-                        self._deliver(name, line)
-                    elif not self.is_open:
-                        self.is_open = True
-                        self._wake_all()
-                # Parsing a list here would delay the responses to other callers.
-                while channel.partial and len(self._callers) == 1:
-                    listing = self._listings.get(self._arriving())
-                    if not (listing and listing.take(channel.partial)):
-                        break
-                    channel.heard = time.monotonic()
+                if not self.is_open:
+                    # Skip any text of a login shell. The greeting's length starts with a zero.
+                    text, _, _ = channel.partial.partition(b"\0")
+                    del channel.partial[:len(text)]
+                while frame := take_frame(channel.partial):
+                    self._deliver(*frame)
+            if not self.is_open:
+                run_blocking(channel.succeeded(BLOCKING))  # Waits for the exit status.
+        except ValueError as error:
+            channel.errors = str(error).encode()
         finally:
             self.is_usable = False
             channel.stop()
             # Wait for any active sender, so that it cannot write to a reused file descriptor.
             self._writing.acquire(True, 0.1)
             channel.close()
-            self._has_ended = True
+            self.has_ended = True
+            self._followed.clear()
             self._wake_all()
 
-    def _arriving(self) -> bytes:
-        """Returns the ID of the response that has partly arrived."""
-        return bytes(self.channel.partial[len(ID_PREFIX):ID_BYTES_MAX]).partition(b'"')[0]
-
-    def _deliver(self, name: bytes, line: bytes) -> None:
-        self._responses[name], self._responded = line, self.channel.heard
-        wakeup = self._callers.get(name)
-        if wakeup:
-            wakeup.set()
-        else:
-            self._responses.pop(name, None)
+    def _deliver(self, kind: int, body: bytes) -> None:
+        if kind == GREETING:
+            self.cluster_id = greeted_cluster(body)
+            if not self.is_open:
+                self.is_open = True
+                self._wake_all()
+        elif kind != RESPONSE or (frame_id := response_id(body)) is None:
+            raise ValueError("the frame is not a response")
+        elif frame_id in self._callers:
+            self._responses[frame_id], self._responded = (body, self.cluster_id), self.channel.heard
+            if wakeup := self._callers.get(frame_id):
+                wakeup.set()
+            else:
+                self._responses.pop(frame_id, None)
+        elif follower := self._followed.pop(frame_id, None):
+            follower.respond(body)
 
     def _wake_all(self) -> None:
         for wakeup in self._callers.copy().values():
             wakeup.set()
+        for follower in self.followers.copy():
+            follower.wake()
 
 
 class LinkAttempt(Attempt):
     """A request on a link. It is sent as soon as the link is open."""
 
-    def __init__(self, link: Link, line: bytes, timeout: float, lost: type[Error],
-                 is_list: bool) -> None:
-        super().__init__(link.node, timeout, NoQuorum, is_list)
-        self._link, self._line, self._lost_if_sent = link, line, lost
-        self._name, self.is_sent = b"%d" % next(link._ids), False
-        if self._listing:
-            link._listings[self._name] = self._listing
+    def __init__(self, link: Link, frame: Frame, frame_id: int, packed: bytes, timeout: float,
+                 lost: type[Error]) -> None:
+        super().__init__(link.node, timeout, NoQuorum)
+        self._link, self._frame, self._id, self._packed = link, frame, frame_id, packed
+        self._lost_if_sent, self.is_sent = lost, False
 
     def abandon(self) -> Error:
         self._link.is_usable = False
@@ -1810,42 +2308,46 @@ class LinkAttempt(Attempt):
 
     def is_delayed_by_link(self) -> bool:
         link, recent = self._link, time.monotonic() - GRACE_SECONDS
-        arriving = link._arriving()
-        is_ahead = arriving.isdigit() and int(arriving) <= int(self._name)
+        start = FRAME_HEADER.size
+        arriving = response_id(link.channel.partial[start:start + FRAME_ID.size])
+        is_ahead = arriving is not None and arriving <= self._id
         return link._uploaded > recent or (is_ahead and link.channel.heard > recent)
 
     def has_recent_sibling(self) -> bool:
         return self._link._responded > time.monotonic() - 2 * GRACE_SECONDS
 
     def close(self) -> None:
-        link = self._link
-        link._callers.pop(self._name, None)
-        link._responses.pop(self._name, None)
-        link._listings.pop(self._name, None)
-        if not link.is_usable:
-            link.retire()
+        self._link._callers.pop(self._id, None)
+        self._link._responses.pop(self._id, None)
+        self._link.leave()
 
     async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
-        link, name = self._link, self._name
-        wakeup = link._callers[name] = waiting.wakeup()
-        has_ended = link._has_ended
-        if name not in link._responses:
+        link = self._link
+        wakeup = link._callers[self._id] = waiting.wakeup()
+        has_ended = link.has_ended
+        if self._id not in link._responses:
             if has_ended:
-                raise link.channel.failure(self.lost, not link.is_open)
+                raise link.failure(self.lost)
             if link.is_open and not self.is_sent:
                 self.is_sent, link.was_asked, self.lost = True, True, self._lost_if_sent
-                link._send(b"@%b %b\n" % (name, self._line))
+                link._send(self._packed)
             if seconds > 0:
                 await wakeup.wait(seconds)
-        line = link._responses.get(name)
-        return None if line is None else self._parse(line)
+        if not (response := link._responses.get(self._id)):
+            return None
+        try:
+            fields = self._frame.read(response[0])
+        except ValueError as error:
+            raise self.lost(f"invalid response from {self.node}: {error}") from None
+        fields["cluster_id"] = response[1]
+        return fields
 
 
 # ---- _master.py ----
-# Runs streams as sessions of one ssh connection, so that each does not have to log in.
+# Runs commands as sessions of one ssh connection, so that each does not have to log in.
 #
 # The connection is an `ssh` process in `ControlMaster` mode. The client requests sessions on its
-# control socket, as OpenSSH's PROTOCOL.mux describes. Calls and lease renewals never use it.
+# control socket, as OpenSSH's PROTOCOL.mux describes. Frames never use it.
 
 # A node allows 32 sessions at once, and 10,000 in total. It may still count closed sessions when it
 # receives new ones, so the client uses less than half.
@@ -1917,7 +2419,8 @@ class MasterChannel(SshChannel):
             if not PLAIN_FOLDER.fullmatch(self._private.path):
                 raise LocalError(f"ssh cannot create the socket {path}", "change TMPDIR")
             sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", path]
-            super().__init__(node, [*sharing, *options], folder, BATCH_COMMAND, None, [], False)
+            super().__init__(node, ["-s", *sharing, *options], folder, RPC_SUBSYSTEM, None, [],
+                             False)
         except BaseException:
             self._private.remove()
             raise
@@ -1955,7 +2458,7 @@ class MasterChannel(SshChannel):
 
 
 class Master(Link):
-    """A shared connection. Its own command only reports when the login has finished."""
+    """A shared connection. Its own channel only reports when the login has finished."""
 
     channel: MasterChannel
 
@@ -1989,10 +2492,8 @@ class Master(Link):
         self.retire()
 
     def release(self, ticket: object) -> None:
-        self._used = time.monotonic()
         self._sessions.discard(ticket)
-        if not self.is_usable:
-            self.retire()
+        self.leave()
 
     def _is_in_use(self) -> bool:
         return bool(self._sessions)
@@ -2181,7 +2682,18 @@ class Probe:
 # The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
-# The minimum time between two attempts to open the connection that streams to a node share.
+# A sidecar stops reading a link that has 64 requests in flight, even if they are idle polls. Unless
+# a link is known to lead to a node, watches therefore have lanes of their own, with this many each.
+WATCHES_PER_LANE_MAX = 60
+# A link of such a lane closes after this idle time.
+WATCHES_IDLE_SECONDS = 10
+# A socket admits few connections, and they are cheap to open. So a link to a socket closes after a
+# short idle time, and a busy link for calls is replaced at this age to let waiting clients in.
+SOCKET_IDLE_SECONDS, SOCKET_AGE_SECONDS = 0.1, 1
+# How long the client uses commands after a host has refused frames, before it tries them again.
+COMMANDS_SECONDS = 300
+
+# The minimum time between two attempts to open the connection that commands to a node share.
 MASTER_RETRY_SECONDS = 10
 
 # The maximum number of concurrent calls with a dedicated connection. It keeps the process from
@@ -2245,10 +2757,11 @@ class BaseClient(ProcessBound):
         self._hedge_debt, self._responding = 0, ""
         self._links: dict[tuple[str, str], Link] = {}
         self._masters: dict[str, Master] = {}
-        # When a shared connection may next be opened, for each node that has had a stream.
+        # When a shared connection may next be opened, for each node that has run a command.
         self._masters_due: dict[str, float] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
-        self._leases: set[BaseLease] = set()
+        self._leases: set[HasLeaseId] = set()
+        self._commands_until = 0.0
 
     def _after_fork(self) -> None:
         self._forget_all()
@@ -2315,6 +2828,9 @@ class BaseClient(ProcessBound):
     def _is_behind_sshd(self, node: str) -> bool:
         return self._config is not None and node in self._config.behind_sshd
 
+    def _is_on_host(self, node: str) -> bool:
+        return self._config is not None and node in self._config.on_hosts
+
     def _seconds_per_node(self) -> float:
         return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
 
@@ -2338,10 +2854,11 @@ class BaseClient(ProcessBound):
             self._first_node()
             channel: Channel
             if not self._config:
-                channel = SocketChannel(node, command, stdin or b"")
+                channel = SocketChannel(node, command, stdin)
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 seconds = self._seconds_to_connect(node)
                 options = [*self.options, "-o", f"ConnectTimeout={seconds}"]
+                options += ["-s"] if command == RPC_SUBSYSTEM else []
                 master = self._master(self._config, node, options) if may_share else None
                 channel = (master and master.session(command, seconds)) or SshChannel(
                     node, options, self._folder, command, stdin, self._config.certificates(node),
@@ -2353,9 +2870,9 @@ class BaseClient(ProcessBound):
             return channel
 
     def _master(self, config: SshConfig, node: str, options: list[str]) -> Master | None:
-        """Returns the connection that streams to `node` share. The second stream starts it.
+        """Returns the connection that commands on `node` share. The second command starts it.
 
-        No stream waits for this connection, so its failures need no reporting.
+        No command waits for this connection, so its failures need no reporting.
         """
         if sys.platform != "linux" or self._is_behind_sshd(node) or EXITING.is_set():
             return None
@@ -2377,24 +2894,44 @@ class BaseClient(ProcessBound):
         return None
 
     def _link(self, lane: str, node: str) -> Link | None:
-        """Returns the lane's link to `node`, or None if each call must open its own channel.
+        """Returns the lane's link to `node`, or None if each request must run as a command.
 
-        Local sockets use no links, because their channels are cheap and need no reader thread.
+        Renewals on a socket have no link, because a sidecar always admits short connections.
         """
-        if self._is_local or EXITING.is_set():
+        if (self._is_local and lane == RENEWALS) or EXITING.is_set():
             return None
         link = self._links.get((lane, node))
         if link and link.is_usable and link.is_open:
-            return link
+            link.used = time.monotonic()
+            if not (self._is_local and lane == CALLS
+                    and link.used > link.started + SOCKET_AGE_SECONDS):
+                return link
+            link.is_usable = False
         with self._mutex:
+            if any(old.lacks_frames() for old in self._links.copy().values()):
+                self._commands_until = time.monotonic() + COMMANDS_SECONDS
+                for its_lane, _ in self._links.copy():
+                    self._retire(its_lane, Link.lacks_frames)
             self._retire(lane, lambda old: not old.is_usable or not self._should_keep(old, node))
+            is_on_host = self._is_on_host(node)
             if (lane, node) not in self._links:
-                channel = self._open(node, BATCH_COMMAND, None)
+                if is_on_host and time.monotonic() < self._commands_until:
+                    return None
+                channel = self._open(node, RPC_COMMAND if is_on_host else RPC_SUBSYSTEM, None)
+                idle = math.inf if lane in (CALLS, RENEWALS) else WATCHES_IDLE_SECONDS
                 try:
-                    self._links[lane, node] = Link(channel)
+                    link = Link(channel, SOCKET_IDLE_SECONDS if self._is_local else idle)
                 except LocalError:
                     return None
+                self._links[lane, node] = link
             return self._links.get((lane, node))
+
+    def _watch_link(self, node: str) -> Link | None:
+        """Returns a link with capacity for a watch. Hold `_mutex` until the watch is on it."""
+        if not (self._is_local or self._is_on_host(node)):
+            return self._link(CALLS, node)
+        links = (self._link(f"watches {number}", node) for number in itertools.count())
+        return next(it for it in links if not it or it.follower_count() < WATCHES_PER_LANE_MAX)
 
     def _should_keep(self, link: Link, node: str) -> bool:
         """Returns whether to keep `link` while the client tries `node`.
@@ -2437,12 +2974,13 @@ class BaseClient(ProcessBound):
 # ---- _requests.py ----
 # Sends requests, failing over from node to node until a node responds or the timeout expires.
 #
-# A request is sent either as one line on a shared `paxos batch` connection (a "link"), or as a
-# standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
-# have their own.
+# A request is sent either as a frame on a shared connection (a "link"), or as a standalone command.
+# The `lane` argument selects the link: ordinary calls and lease renewals each have their own.
 #
 # Every attempt may use all of the remaining time. If it is late, the request is also sent to the
 # next node, and the first definite result wins. This is known as hedging.
+
+LOG = logging.getLogger("paxos")
 
 # The errors after which another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
@@ -2456,50 +2994,25 @@ LATE_POLL_SECONDS = 0.02
 # of an overloaded cluster. A client may make HEDGES_OWED_MAX hedges before it has paid for them.
 RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 
-# A standalone command receives data larger than this on standard input instead of as an argument.
-OPERAND_BYTES_MAX = 8192
+# A larger request exceeds the node's limits. As a frame, it might make the node close the link.
+REQUEST_BYTES_MAX = 2 << 20
 
 # A stream pauses this long before it tries the next node. After each round through all nodes it
 # pauses twice as long as after the previous round, up to the maximum.
 RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
 # The pauses start short again if the previous attempt was due this long ago.
 STABLE_SECONDS = 10
+# The pause after a `Denied` error. A bastion may ban an address whose logins fail more often.
+DENIED_SECONDS = 10
 
 
-class Request:
-    """A command and its arguments. `data` is a final operand that may be sent on stdin instead.
-
-    With `is_list`, the items of the response are converted to entries as they arrive.
-    """
-
-    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
-                 data: bytes | None = None, is_list: bool = False) -> None:
-        self.verb, self.is_list = verb.encode(), is_list
-        self.flags, self.operands, self.data = flags, operands, data
-
-    def line(self, timeout: float) -> bytes | None:
-        """Formats the request as a batch line. Returns None if it needs a standalone command."""
-        # Put the operands last. A line that is truncated between two arguments then lacks an
-        # operand, so the node rejects it.
-        words = [*map(enclosed, self.flags), b"--", *map(enclosed, self.operands)]
-        line = b"%b --timeout=%.2f %b" % (self.verb, timeout, b" ".join(words))
-        if self.data is not None:
-            line += b" " + enclosed(self.data)
-        return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
-
-    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"",
-             is_stream: bool = False) -> Channel:
-        """Starts the request as a standalone command. Streams may share an ssh connection."""
-        words = [*map(quoted, self.flags), b"--", *map(quoted, self.operands)]
-        command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, b" ".join(words))
-        if self.data is not None:
-            if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
-                command, stdin = command + b" -", self.data
-            else:
-                command += b" " + quoted(self.data)
-        # On a shared connection, a node could mistake interrupted input for complete input.
-        may_share = is_stream and not stdin and len(command) <= OPERAND_BYTES_MAX
-        return client._open(node, command, stdin, may_share)
+def open_command(client: BaseClient, node: str, request: Request, timeout: float,
+                 stdin: bytes = b"") -> Channel:
+    """Starts a request as a standalone command. Recipes may share an ssh connection."""
+    command, data = request.command(timeout)
+    # On a shared connection, a node could mistake interrupted input for complete input.
+    may_share = not (request.frame or request.data or stdin) and len(command) <= OPERAND_BYTES_MAX
+    return client._open(node, command, stdin or data, may_share)
 
 
 class Failover:
@@ -2522,13 +3035,13 @@ class StreamFailover(Failover):
     def __init__(self, client: BaseClient) -> None:
         super().__init__(client)
         self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
-        self._was_served = self._has_warned = False
+        self._was_served = self._has_warned = self._was_denied = False
         self._may_dial = True
         # When the stream began to fail, if it has not been served since.
         self._failing_since: float | None = None
 
     def served(self) -> None:
-        self._was_served, self._failing_since = True, None
+        self._was_served, self._was_denied, self._failing_since = True, False, None
         self._client._dials.responded()
 
     def lasted(self, started: float) -> None:
@@ -2537,7 +3050,7 @@ class StreamFailover(Failover):
             self._was_served, self._failing_since = True, None
 
     def leave(self, node: str, error: Error) -> bool:
-        """Also returns False if the stream has been refused as busy from its start."""
+        """Also returns False if the stream has been refused as busy or denied from its start."""
         self._client._dials.record(node, error)
         self._may_dial = False
         now, pause = time.monotonic(), RECONNECT_SECONDS
@@ -2545,18 +3058,23 @@ class StreamFailover(Failover):
             self._failures, self._pause, self._has_warned = 0, RECONNECT_SECONDS, False
         self._failing_since = self._failing_since or now
         is_lasting = now >= self._failing_since + self._client.timeout
-        if is_lasting and isinstance(error, Busy) and not self._was_served:
+        is_denied = isinstance(error, CertificateLapsed)
+        if (is_denied or (is_lasting and isinstance(error, Busy))) and not self._was_served:
             return False
+        if is_denied and not self._was_denied:
+            LOG.warning("a stream is denied, and waits for a valid certificate: %s", error)
+            self._has_warned = True
+        self._was_denied = is_denied
         cannot_move = error.reason == "behind" and len(self._client.nodes) == 1
         if (is_lasting or cannot_move) and not self._has_warned and not self._client._closed:
             self._has_warned = True
-            logging.getLogger("paxos").warning("a stream is interrupted, and retries: %s", error)
+            LOG.warning("a stream is interrupted, and retries: %s", error)
         self._failures += 1
         if self._failures >= len(self._client.nodes):
             self._failures, self._pause = 0, min(2 * self._pause, RECONNECT_SECONDS_MAX)
             # The jitter keeps the streams of many clients from returning at the same moment.
             pause = self._pause * (1 - os.urandom(1)[0] / 512)
-        self._retry_at = now + pause
+        self._retry_at = now + (DENIED_SECONDS if is_denied else pause)
         return super().leave(node, error)
 
     async def pauses(self, waiting: Waiting, deadline: float) -> bool:
@@ -2589,8 +3107,7 @@ class Requests:
             await self.waiting.sleep(PROBE_POLL_SECONDS)
         return node
 
-    async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
-                    flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
+    async def write(self, request: Request, request_id: str | None) -> Fields:
         """Sends a write with a request id, so that it is applied only once even if retried."""
         session = self.client._session
         if session.is_over:
@@ -2598,7 +3115,7 @@ class Requests:
         if numbered := None if request_id else session.begin():
             number, goes_on = numbered[0], False
             try:
-                response = await self._write(verb, operands, numbered[1], flags, data)
+                response = await self._write(request, numbered[1])
                 goes_on = True
                 return response
             except SessionExpired:
@@ -2616,11 +3133,10 @@ class Requests:
                     session.in_flight.discard(number)
                 else:
                     session.is_over = True
-        return await self._write(verb, operands, request_id or random_id(), flags, data)
+        return await self._write(request, request_id or random_id())
 
-    async def _write(self, verb: str, operands: Sequence[Text], request_id: str,
-                     flags: Sequence[Text], data: bytes | None) -> Fields:
-        request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
+    async def _write(self, request: Request, request_id: str) -> Fields:
+        request.request_id = str(request_id)
         try:
             return await self.call(request, UnknownOutcome)
         except UnknownOutcome as error:
@@ -2638,21 +3154,21 @@ class Requests:
         def left() -> float:
             return max(deadline - time.monotonic(), RETRY_PAUSE_SECONDS)
 
-        client = self.client
-        line = None if client._is_local else request.line(left())
-        link = client._link(lane, node) if lane and line else None
-        if lane and link and line:
+        client, frame = self.client, request.frame
+        if lane and frame and (link := client._link(lane, node)):
             if not link.was_asked and client._is_behind_sshd(node):
                 limit = left() if lane == RENEWALS else min(left(), client._seconds_per_node())
                 link = await self._connected(lane, link, limit)
-                line = request.line(left()) or line
-            return LinkAttempt(link, line, left(), lost, request.is_list)
+            frame_id, timeout = next(FRAME_IDS), left()
+            packed = frame.pack(frame_id, timeout, request.request_id)
+            if len(packed) <= REQUEST_BYTES_MAX:
+                return LinkAttempt(link, frame, frame_id, packed, timeout, lost)
         permits = None if lane == RENEWALS else client._permits
         if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            channel = request.open(client, node, left())
-            return CommandAttempt(channel, left(), lost, request.is_list, permits)
+            channel = open_command(client, node, request, left())
+            return CommandAttempt(channel, left(), lost, request.convert, permits)
         except BaseException:
             if permits:
                 permits.release()
@@ -2679,7 +3195,7 @@ class Requests:
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[bytes]:
         """Runs a command to completion, with no time limit, and returns its lines of output."""
-        channel = request.open(self.client, node, self.client.timeout, stdin, is_stream=True)
+        channel = open_command(self.client, node, request, self.client.timeout, stdin)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
             while channel.lines or not channel.ended:
@@ -2721,7 +3237,7 @@ class Call:
     def __init__(self, requests: Requests, request: Request, lost: type[Error],
                  lane: str | None) -> None:
         self._requests, self._client = requests, requests.client
-        self._request, self._lost, self._lane = request, lost, lane
+        self._request, self._lost, self._lane = request, lost, lane if request.frame else None
         self._deadline = time.monotonic() + self._client.timeout
         self._failover = Failover(self._client)
         self._alive: list[Attempt] = []
@@ -2821,6 +3337,13 @@ class Call:
         attempt.close()
         if isinstance(error, (Busy, ConditionFailed, NotFound)):
             self._client._hedge_debt = max(self._client._hedge_debt - 1, 0)
+        if isinstance(error, Incomplete):
+            # Repeat the request as a command. Its request id keeps it from being applied again.
+            self._lane, self._current, self._due, self._unknown = None, None, 0.0, error
+            self._deadline = time.monotonic() + self._client.timeout
+            return
+        if self._client._is_local:
+            self._lane = None  # A sidecar that refuses links may still serve short connections.
         self._record(attempt.node, error, is_latest=attempt is self._current)
 
     def _record(self, node: str, error: Error, is_latest: bool) -> None:
@@ -2845,103 +3368,265 @@ class Call:
         return has_chance or self._client._closed  # The next attempt then raises `Closed`.
 
 
+# ---- _streams.py ----
+# The sources of a watch's events: a series of polls on a link, or the output of a command.
+
+# The number of keys in a page of a listing.
+PAGE_KEYS = 4096
+# How long a node holds a poll if there are no events.
+POLL_SECONDS = 10
+# A watch stops polling while this much is unread. Each page also counts with an overhead.
+UNREAD_BYTES_MAX, PAGE_OVERHEAD = 1 << 20, 256
+
+
+class WatchPlan(NamedTuple):
+    """What to watch. Without `start`, the watch starts with a listing at the latest revision."""
+
+    key: Text
+    is_prefix: bool
+    start: Optional[int]
+    initial: bool
+    previous: bool
+
+    def request(self) -> Request:
+        options = {"--progress": True, "--prefix": self.is_prefix, "--initial": self.initial,
+                   "--prev": self.previous, f"--from-revision={self.start}": self.start}
+        return Request("watch", [self.key], [flag for flag, is_on in options.items() if is_on])
+
+    def key_range(self) -> Fields | None:
+        """Returns the keys as a frame has them, or None if the node must explain a mistake."""
+        try:
+            integer(self.start or 1, 1, (1 << 63) - 1)
+            if self.is_prefix:
+                return {"Prefix": as_bytes(self.key)}
+            return {"Key": not_empty(self.key)}
+        except INVALID:
+            return None
+
+
+class Page(NamedTuple):
+    """Entries of the initial listing, followed by lines such as the `watch` command prints."""
+
+    cluster_id: Optional[str]
+    entries: Sequence[Entry]
+    lines: Iterable[Fields]
+
+
+class CommandStream:
+    def __init__(self, channel: Channel) -> None:
+        self.channel, self.node, self.started = channel, channel.node, channel.started
+        self.stop, self.close = channel.stop, channel.close
+
+    @property
+    def heard(self) -> float:
+        return self.channel.heard
+
+    async def read(self, waiting: Waiting, deadline: float) -> Page | None:
+        """Returns what has arrived, or None at the deadline. Raises the stream's error."""
+        channel = self.channel
+        if (line := await channel.next_line(waiting, deadline)) is not None:
+            first, rest = parse_response(line), parse_responses(channel.received_lines())
+            return Page(None, (), itertools.chain([first], rest))
+        if channel.ended:
+            await channel.succeeded(waiting)
+            raise channel.failure(NoQuorum)
+        return None
+
+    def abandon(self) -> None:
+        """Records that the node has been silent for too long."""
+
+
+class PollStream:
+    """A watch on a link. The link's thread sends each next request, so an unread watch keeps up.
+
+    It first checks that the start is not in the future, or lists the keys. Then it polls.
+    """
+
+    def __init__(self, link: Link, plan: WatchPlan, keys: Fields, timeout: float) -> None:
+        self.node, self._link = link.node, link
+        self.started = self.heard = time.monotonic()
+        self._plan, self._keys, self._timeout = plan, keys, timeout
+        self._watcher = int.from_bytes(os.urandom(8), "big")
+        self._pages: collections.deque[tuple[int, str | None, Fields]] = collections.deque()
+        # Each total has one writer: the link's thread for the first, the reader for the second.
+        self._bytes_received = self._bytes_read = 0
+        self._error: Error | None = None
+        self._wakeup = Wakeup()
+        self._is_closed = False
+        # The request in flight, and the next request while it waits to be sent.
+        self._frame = read_frame((), self._checked) if plan.start else self._listing(None, None)
+        self._due = [self._frame]
+        link.followers.add(self)
+        self._send_next()
+
+    async def read(self, waiting: Waiting, deadline: float) -> Page | None:
+        """Returns the next page, or None if there is none yet. Raises the stream's error."""
+        await waiting.let_others_run()
+        self._wakeup = wakeup = waiting.wakeup()
+        error, has_ended = self._error, self._link.has_ended or self._is_closed
+        if not self._pages:
+            if error or has_ended:
+                raise error or self._link.failure(NoQuorum)
+            await wakeup.wait(min(max(deadline - time.monotonic(), 0), 3600))
+        if not self._pages:
+            return None
+        size, cluster_id, page = self._pages.popleft()
+        self._bytes_read += size
+        self._send_next()
+        return Page(cluster_id, entries_of(page.get("items", ())), lines_of(page))
+
+    def respond(self, body: bytes) -> None:
+        self.heard = time.monotonic()
+        try:
+            page = self._frame.read(body)
+        except Error as error:
+            self._error = error
+        except ValueError as error:
+            self._error = NoQuorum(f"invalid response from {self.node}: {error}")
+        else:
+            following = page.pop("next")
+            if page:
+                self._pages.append((size := len(body) + PAGE_OVERHEAD, self._link.cluster_id, page))
+                self._bytes_received += size
+            self._due.append(following)
+            self._send_next()
+        self.wake()
+
+    def wake(self) -> None:
+        self._wakeup.set()
+
+    def close(self) -> None:
+        """Any thread may call this. It takes no lock, so finalizers may call it too."""
+        self._is_closed = True
+        self._link.followers.discard(self)
+        self._link.leave()
+        self.wake()
+
+    stop = close
+
+    def abandon(self) -> None:
+        self._link.is_usable = False
+
+    def _send_next(self) -> None:
+        if self._is_closed or self._bytes_received - self._bytes_read >= UNREAD_BYTES_MAX:
+            return
+        try:
+            self._frame = self._due.pop()
+        except IndexError:
+            return  # A request is in flight.
+        frame_id, self.heard = next(FRAME_IDS), time.monotonic()
+        seconds = self._timeout + (POLL_SECONDS if self._frame.convert == self._polled else 0)
+        self._link.follow(self, frame_id, self._frame.pack(frame_id, seconds, None))
+
+    def _checked(self, fields: Any) -> Fields:
+        start, newest = self._plan.start or 0, fields[1]
+        if start > newest + 1:
+            raise failure("future_revision", "the revision is in the future: the cluster is at "
+                          f"revision {newest}, but {start} was requested",
+                          f"start at revision {newest + 1} or earlier")
+        if self._plan.initial:
+            return {"next": self._listing(None, start - 1)}
+        # The first poll does not wait, so that the watch soon knows that it is served.
+        return {"next": self._poll((start, 0), 0)}
+
+    def _listing(self, after: bytes | None, revision: int | None) -> Frame:
+        def convert(fields: Any) -> Fields:
+            items, _count, more = fields[2][0]["Get"]
+            listed = fields[1] if revision is None else revision
+            if more:
+                return {"items": items, "next": self._listing(items[-1][0], listed)}
+            return {"items": items, "reached": listed, "next": self._poll((listed + 1, 0))}
+        return read_frame([range_read(self._keys, after, revision, PAGE_KEYS)], convert)
+
+    def _poll(self, position: Sequence[int], seconds: int = POLL_SECONDS) -> Frame:
+        poll = self._watcher, self._keys, position, bool(self._plan.previous), 1000 * seconds
+        return any_request("Watch", poll, self._polled)
+
+    def _polled(self, fields: Any) -> Fields:
+        revision, offset, events = fields
+        return {"events": events, "reached": revision - 1, "next": self._poll((revision, offset))}
+
+
+def lines_of(page: Fields) -> Iterator[Fields]:
+    for key, revision, _user, state, previous in page.get("events", ()):
+        line = {"type": "put" if state else "delete", "key": key, "revision": revision}
+        if state:
+            line["value"], _, line["create_revision"], line["version"], lease = state
+            line["lease"] = None if lease is None else lease_text(lease)
+        if previous:
+            line["previous"] = {"value": previous[0]}
+        yield line
+    if "reached" in page:
+        yield {"type": "progress", "revision": page["reached"]}
+
+
 # ---- _calls.py ----
 # The key-value operations, shared by the blocking client and the asyncio client.
-#
-# Requests normally travel as single lines over a shared `paxos batch` connection.
-
-# The space in a batch line that is reserved for the verb and the options of a put.
-PUT_OPTIONS_BYTES = 4096
-
-
-def fits_line(key: bytes, value: bytes) -> bool:
-    """Returns whether a put can be sent as a batch line, without a transaction to encode it."""
-    if b"\n" in key or b"\n" in value or value == b"-":
-        return False
-    if len(value) <= BATCH_LINE_MAX // 4:
-        return True
-    # If a node rejects a line with a carriage return, its hint blames the line endings of a file.
-    if b"\r" in key or b"\r" in value:
-        return False
-    return len(enclosed(key)) + len(enclosed(value)) <= BATCH_LINE_MAX - PUT_OPTIONS_BYTES
 
 
 class Calls(Requests):
-    async def get(self, key: Text, *flags: str) -> Entry:
-        return entry(await self.call(Request("get", [key], flags)))
+    async def get(self, key: Text, default: Any = ...) -> Any:
+        try:
+            return await self._entry(get_request(key))
+        except NotFound:
+            if default is ...:
+                raise
+            return default
 
-    async def list(self, prefix: Text) -> List[Entry]:
-        request = Request("list", [prefix], is_list=True)
-        response = await self.call(request)
-        # A long list on the batch connection stops early if its revision is compacted. A standalone
-        # command does not depend on the history.
-        if response["more"]:
-            response = await self.call(request, lane=None)
-        entries: List[Entry] = response["items"]
+    async def get_at(self, key: Text, revision: int) -> Entry:
+        return await self._entry(get_at_request(key, revision))
+
+    async def _entry(self, request: Request) -> Entry:
+        found: List[Entry] = (await self.call(request))["items"]
+        if not found:
+            raise NotFound(f"there is no key {request.operands[0]!r}",
+                           "list(prefix) lists the existing keys")
+        return found[0]
+
+    async def list(self, prefix: Text, limit: int | None) -> List[Entry]:
+        entries: List[Entry]
+        try:
+            entries = await self._pages(prefix, limit)
+        except Compacted:
+            # A command reads all keys without depending on the history.
+            entries = (await self.call(list_request(prefix, limit), lane=None))["items"]
+        return entries
+
+    async def _pages(self, prefix: Text, limit: int | None) -> List[Entry]:
+        def size(count: int) -> int:
+            return PAGE_KEYS if limit is None else min(limit - count, PAGE_KEYS)
+
+        page = first = await self.call(list_request(prefix, size(0)))
+        entries: List[Entry] = page["items"]
+        while page["more"] and size(len(entries)):
+            page = await self.call(
+                list_request(prefix, size(len(entries)), entries[-1].key, first["revision"]))
+            if page.get("cluster_id") != first.get("cluster_id"):
+                raise cluster_replaced()
+            entries += page["items"]
         return entries
 
     async def count(self, prefix: Text) -> int:
-        return int((await self.call(Request("list", [prefix], ["--count"])))["count"])
+        return int((await self.call(count_request(prefix)))["count"])
 
-    async def put(self, key: Text, value: Text, request_id: str | None, flags: Sequence[str] = (),
-                  revision: int | None = None, lease: LeaseOrId | None = None,
-                  ttl: float | None = None) -> int:
-        """Writes a key. `revision`, `lease` and `ttl` must match the options in `flags`."""
-        key, value = as_bytes(key), as_bytes(value)
-        if not fits_line(key, value) and not self.client._is_local and not isinstance(ttl, str):
-            try:
-                put = Op.put(key, value, lease=lease, ttl=ttl)
-                return await self._put_by_txn(put, revision, request_id)
-            except Error as error:
-                # A usage error means that another client used this request id for a plain put.
-                if error.code != "usage":
-                    raise
-        return int((await self.write("put", [key], request_id, flags, value))["revision"])
-
-    async def _put_by_txn(self, put: Fields, revision: int | None, request_id: str | None) -> int:
-        """Writes a key with a transaction, whose JSON encodes any bytes in a single batch line."""
-        key = put["key"]
-        if revision is None:
-            return int((await self.txn([], [put], [], request_id))["revision"])
-        response = await self.txn([Compare.revision(key, "=", revision)], [put],
-                                  [{**Op.get(key), "keys_only": True}], request_id)
-        if response["succeeded"]:
-            return int(response["revision"])
-        found = [item["revision"] for got in response.get("results", ()) for item in got["items"]]
-        raise ConditionFailed(f"{key!r} is not at revision {revision}; nothing was written",
-                              "read the key again", found[0] if found else None)
-
-    async def cas(self, key: Text, revision: int, value: Text, request_id: str | None) -> int:
-        if revision is None:
-            # Let the node reject the request. Passing None on would make the write unconditional.
-            revision = -1
-        return await self.put(key, value, request_id, [f"--if-revision={revision}"], revision)
-
-    async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None, ttl: float | None,
-                       request_id: str | None) -> int:
-        if lease:
-            flags = [f"--lease={lease_id(lease)}"]
-            return await self.put(key, value, request_id, flags, lease=lease)
-        return await self.put(key, value, request_id, [f"--ttl={ttl}"], ttl=ttl or 0)
-
-    async def delete(self, key: Text, request_id: str | None, *flags: str) -> int:
-        return int((await self.write("delete", [key], request_id, flags))["revision"])
-
-    async def compact(self, revision: int) -> None:
-        await self.write("compact", [str(revision)], None)
+    async def change(self, request: Request, request_id: str | None) -> int:
+        """Sends a plain write, and returns its revision."""
+        return int((await self.write(request, request_id))["revision"])
 
     async def txn(self, compares: Sequence[Fields], then: Sequence[Fields],
-                  otherwise: Sequence[Fields], request_id: str | None) -> Fields:
-        text = json.dumps(with_base64({"if": compares, "then": then, "else": otherwise}))
+                  otherwise: Sequence[Fields], request_id: str | None) -> TxnResult:
         if not request_id and only_reads(then) and only_reads(otherwise):
             request_id = random_id()  # A read bypasses the log, so it could not open a session.
-        response = await self.write("txn", [], request_id, data=text.encode())
-        response.pop("id", None)
-        return response
+        response = await self.write(txn_request(compares, then, otherwise), request_id)
+        response.pop("cluster_id", None)
+        return TxnResult(response)
 
     async def revision(self) -> int:
         """Returns the revision after which a new watch starts."""
-        return int((await self.call(Request("txn", ["{}"])))["revision"])
+        return int((await self.call(revision_request()))["revision"])
+
+    async def status(self) -> Fields:
+        return await self.call(Request("status", []))
 
     async def export(self, prefix: Text) -> bytes:
         lines = await self.at_any_node(Request("export", [prefix]))
@@ -2974,6 +3659,9 @@ class Calls(Requests):
 # A watch with progress messages reconnects after this much silence. A node sends one every 10 s.
 SILENCE_SECONDS_MAX = 14
 
+# The errors after which a watch may resume.
+RESUMED = (*RETRIED, CertificateLapsed)
+
 
 class Cursor(Generic[T]):
     """Tracks the position in a stream, so that the stream can resume on a new connection."""
@@ -2983,22 +3671,24 @@ class Cursor(Generic[T]):
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
-    def check_cluster(self, line: Fields, oldest: int | None = None) -> None:
-        """Raises `Compacted` if `line` is from another cluster than the earlier lines."""
-        if reported := line.get("cluster_id"):
+    def check_cluster(self, reported: str | None, oldest: int | None = None) -> None:
+        """Raises `Compacted` if a response is from another cluster than the earlier ones."""
+        if reported:
             if self.cluster_id not in (None, reported):
                 raise cluster_replaced(oldest) from None
             self.cluster_id = reported
 
-    def request(self) -> Request:
+    def plan(self) -> WatchPlan | Request:
+        """Returns how to resume. A request is a command that streams its output."""
         raise NotImplementedError
 
     def disconnected(self) -> None:
         """Called after the connection has failed, before reconnecting."""
 
-    def advance_at_once(self, lines: list[bytes]) -> bool:
-        """Processes unparsed lines, if there is a faster way than `advance`. Returns True if so."""
-        return False
+    def listed(self, entries: Sequence[Entry]) -> Iterable[Fields]:
+        """Takes entries of the initial listing, and returns the lines that `advance` must see."""
+        return ({"type": "put", "key": key, "value": value, "revision": revision}
+                for key, value, revision in entries)
 
     def advance(self, line: Fields) -> tuple[T] | None:
         """Processes a response line. Returns its item in a 1-tuple, or None if nothing is new."""
@@ -3008,14 +3698,13 @@ class Cursor(Generic[T]):
 class EventCursor(Cursor[Event]):
     def __init__(self, key: Text, prefix: bool, start: int, initial: bool, previous: bool) -> None:
         self._key, self._start, self._initial = key, start, initial
-        self._flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
+        self._prefix, self._previous = prefix, previous
         # The keys already delivered from the initial listing or from revision `_start`. They are
         # skipped if the node sends them again after a reconnect.
         self._given: set[bytes] = set()
 
-    def request(self) -> Request:
-        more = [f"--from-revision={self._start}", *["--initial"] * self._initial]
-        return Request("watch", [self._key], [*self._flags, *more])
+    def plan(self) -> WatchPlan:
+        return WatchPlan(self._key, self._prefix, self._start, self._initial, self._previous)
 
     def advance(self, line: Fields) -> tuple[Event] | None:
         revision = line["revision"]
@@ -3041,7 +3730,7 @@ class LeaderCursor(Cursor[Optional[Entry]]):
         self._name, self.gives_none = name, vacancies
         self._last: tuple[Entry | None] | None = None
 
-    def request(self) -> Request:
+    def plan(self) -> Request:
         return Request("elect", [self._name], ["--observe", *["--vacancies"] * self.gives_none])
 
     def advance(self, line: Fields) -> tuple[Entry | None] | None:
@@ -3059,7 +3748,7 @@ class BaseWatch(ProcessBound, Generic[T]):
         self._client, self._cursor = client, cursor
         self._failover = failover or StreamFailover(client)
         self._has_started = False
-        self._channel: Channel | None = None
+        self._channel: CommandStream | PollStream | None = None
         # The lines from the channel that have been parsed, but that the cursor has not seen yet.
         self._parsed: Iterator[Fields] = iter(())
         self._reading = threading.Lock()
@@ -3104,7 +3793,14 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def _connect(self, node: str) -> None:
         client = self._client
-        self._channel = self._cursor.request().open(client, node, client.timeout, is_stream=True)
+        plan = self._cursor.plan()
+        if isinstance(plan, WatchPlan):
+            with client._mutex:
+                if (keys := plan.key_range()) and (link := client._watch_link(node)):
+                    self._channel = PollStream(link, plan, keys, max(client.timeout, 0.1))
+        if not self._channel:
+            request = plan.request() if isinstance(plan, WatchPlan) else plan
+            self._channel = CommandStream(open_command(client, node, request, client.timeout))
         if self._cursor.has_progress:
             start_seconds = client.timeout + client._seconds_to_connect(node)
             self._silence_max = SILENCE_SECONDS_MAX + start_seconds
@@ -3155,31 +3851,23 @@ class BaseWatch(ProcessBound, Generic[T]):
             if not channel:
                 self._connect(node)
                 return None
-            for fields in self._parsed:
-                if "cluster_id" in fields:
-                    self._cursor.check_cluster(fields)
-                if found := self._cursor.advance(fields):
-                    return found
+            if found := self._next_parsed():
+                return found
             until = min(deadline, channel.heard + self._silence_max)
-            line = await channel.next_line(waiting, until)
-            if line is not None:
-                fields = parse_response(line)
-                self._cursor.check_cluster(fields)
+            if page := await channel.read(waiting, until):
+                self._cursor.check_cluster(page.cluster_id)
                 self._failover.served()
                 self._has_started = True
                 if self._cursor.has_progress:
                     self._silence_max = SILENCE_SECONDS_MAX
-                found = self._cursor.advance(fields)
-                lines = channel.received_lines()
-                if lines and not self._cursor.advance_at_once(lines):
-                    self._parsed = parse_responses(lines)
-                return found
-            if channel.ended and not self.closed:
-                await channel.succeeded(waiting)
-                raise channel.failure(NoQuorum)
+                self._parsed = itertools.chain(self._cursor.listed(page.entries), page.lines)
+                return self._next_parsed()
             if time.monotonic() >= channel.heard + self._silence_max:
+                channel.abandon()
                 raise NoQuorum(f"{node} has sent nothing for {self._silence_max:.0f} s")
-        except RETRIED as error:
+        except RESUMED as error:
+            if self.closed:
+                return None
             if channel and not self._cursor.has_progress:
                 self._failover.lasted(channel.started)
             self._hang_up()
@@ -3189,6 +3877,14 @@ class BaseWatch(ProcessBound, Generic[T]):
         except Error as error:
             await self._check_replacement(waiting, error)
             raise
+        return None
+
+    def _next_parsed(self) -> tuple[T] | None:
+        for fields in self._parsed:
+            if "cluster_id" in fields:
+                self._cursor.check_cluster(fields["cluster_id"])
+            if found := self._cursor.advance(fields):
+                return found
         return None
 
     async def _check_replacement(self, waiting: Waiting, error: Error) -> None:
@@ -3201,8 +3897,8 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._hang_up()
             with contextlib.suppress(Error):
                 requests = Requests(self._client, waiting)
-                status = await requests.call(Request("status", []), lane=None)
-            self._cursor.check_cluster(status, error.revision)
+                status = await requests.call(Request("status", []))
+            self._cursor.check_cluster(status.get("cluster_id"), error.revision)
 
 
 # ---- _sorted.py ----
@@ -3256,7 +3952,8 @@ class SortedEntries(Mapping[bytes, Entry]):
     def _chunk_index(self, key: bytes) -> int:
         return bisect.bisect(self._bounds, key) - 1
 
-    def __getitem__(self, key: bytes) -> Entry:
+    def __getitem__(self, key: Text) -> Entry:
+        key = key.encode() if isinstance(key, str) else key
         entries = self._chunks[self._chunk_index(key)] if isinstance(key, bytes) else self._whole
         return entries[key]
 
@@ -3284,7 +3981,7 @@ class SortedEntries(Mapping[bytes, Entry]):
         return self._whole.copy()
 
     def keys(self) -> KeysView[bytes]:
-        return self._whole.keys()
+        return SortedKeys(self)
 
     def items(self) -> ItemsView[bytes, Entry]:
         return self._whole.items()
@@ -3302,6 +3999,15 @@ class SortedEntries(Mapping[bytes, Entry]):
         return repr(self._whole)
 
 
+class SortedKeys(KeysView[bytes]):
+    """Unlike the keys of a dict, these also contain the str form of each key."""
+
+    _mapping: SortedEntries
+
+    def __reversed__(self) -> Iterator[bytes]:
+        return reversed(self._mapping)
+
+
 # ---- _view.py ----
 # Views: local copies of the keys under a prefix, updated by a background thread.
 #
@@ -3311,10 +4017,11 @@ class SortedEntries(Mapping[bytes, Entry]):
 class Snapshot(NamedTuple):
     """The entries of a view at one revision, in key order.
 
-    If `is_cut_off` is true, the view is disconnected and the entries may be stale.
+    The keys of `items` are bytes, and can also be looked up as str. If `is_cut_off` is true, the
+    view is disconnected and the entries may be stale.
     """
 
-    items: Mapping[bytes, Entry]
+    items: Mapping[Any, Entry]
     revision: int
     is_cut_off: bool
 
@@ -3328,6 +4035,10 @@ class ViewState:
     def __init__(self) -> None:
         self.revision: int | None = None
         self.is_cut_off = False
+        # The error that keeps the view from following the store, until it follows it again.
+        self.error: Exception | None = None
+        # Whether the entries are those of the parent process, as of the fork.
+        self.is_inherited = False
         self.waiters = Waiters()
         self._items = SortedEntries()
         self._snapshot: Snapshot | None = None
@@ -3346,7 +4057,8 @@ class ViewState:
             if changes or is_all or self.is_cut_off:
                 self._snapshot = None
                 self._items = SortedEntries.of(changes) if is_all else self._items.changed(changes)
-            self.revision, self.is_cut_off = revision, False
+            self.revision, self.error = revision, None
+            self.is_cut_off = self.is_inherited = False
         self.waiters.wake()
 
     def cut_off(self) -> None:
@@ -3361,27 +4073,24 @@ class ViewCursor(Cursor[None]):
 
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
-        self.reached = state.revision  # None while a full load is in progress.
+        # None while a full load is in progress. A child loads again, because the states on the way
+        # from the fork to the present would look current.
+        self.reached = None if state.is_inherited else state.revision
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
 
-    def request(self) -> Request:
+    def plan(self) -> WatchPlan:
         self._held = {}
-        start = "--initial" if self.reached is None else f"--from-revision={self.reached + 1}"
-        return Request("watch", [self._prefix], ["--prefix", "--progress", start])
+        start = None if self.reached is None else self.reached + 1
+        return WatchPlan(self._prefix, True, start, start is None, False)
 
     def disconnected(self) -> None:
         self._held = {}
         self._state.cut_off()
 
-    def advance_at_once(self, lines: list[bytes]) -> bool:
-        if self.reached is not None:
-            return False
-        entries = plain_entries(b"\n".join(lines), b"\n")
-        if not entries:
-            return False
-        self._held.update({item.key: item for item in entries})
-        return True
+    def listed(self, entries: Sequence[Entry]) -> Iterable[Fields]:
+        self._held.update({item[0]: item for item in entries})
+        return ()
 
     def advance(self, line: Fields) -> None:
         revision = line["revision"]
@@ -3418,10 +4127,11 @@ class BaseView(ProcessBound):
     def __init__(self, client: BaseClient, prefix: Text) -> None:
         client._first_node()
         self._client, self._prefix, self._state = client, as_bytes(prefix), ViewState()
-        self._error: Exception | None = None
+        # Until when reads in a forked child wait for the view to load again.
+        self._reload_deadline = 0.0
         self._cursor: ViewCursor | None = None
         self._watch: BaseWatch[None] | None = None
-        self._ended = False
+        self._ended = self._has_failed = False
         self._bind()
         self._start()
 
@@ -3431,9 +4141,18 @@ class BaseView(ProcessBound):
         return self._ended or self._client._closed
 
     def snapshot(self) -> Snapshot | None:
-        """Returns the latest state without waiting, or None before the initial load finishes."""
+        """Returns the latest state, or None before the initial load finishes.
+
+        Raises the view's error if the view has failed for good, or has not been able to load. It
+        waits only for the first state in a forked child, for at most the client's timeout.
+        """
         self._start()
-        return self._state.snapshot()
+        state = self._state
+        if state.is_inherited:
+            run_blocking(self._reloaded(BLOCKING, None))
+        if (error := state.error) and (self._has_failed or state.revision is None):
+            raise error.with_traceback(None)
+        return state.snapshot()
 
     def is_loaded(self) -> bool:
         """Returns whether the initial load has finished, even if it found no keys."""
@@ -3454,20 +4173,37 @@ class BaseView(ProcessBound):
 
     async def _changed(self, waiting: Waiting, reader: ViewReader,
                        timeout: float | None) -> Snapshot | None:
-        is_new = await self._state.waiters.until(
-            waiting, lambda: self.closed or self.snapshot() is not reader.given, timeout)
-        if self._error:
-            raise self._error
+        def is_due() -> bool:
+            self._start()
+            return self.closed or bool(state.error) or state.snapshot() is not reader.given
+
+        state, started = self._state, time.monotonic()
+        self._start()
+        if state.is_inherited and not await self._reloaded(waiting, timeout):
+            return None
+        left = None if timeout is None else started + timeout - time.monotonic()
+        is_new = await state.waiters.until(waiting, is_due, left)
+        if error := state.error:
+            raise error.with_traceback(None)
         if self.closed or not is_new:
             return None
-        given = reader.given = self.snapshot()
+        given = reader.given = state.snapshot()
         return given
+
+    async def _reloaded(self, waiting: Waiting, timeout: float | None) -> bool:
+        """Waits until a forked child may read. Returns False if `timeout` seconds pass first."""
+        state, left = self._state, self._reload_deadline - time.monotonic()
+        has_ended = await state.waiters.until(
+            waiting, lambda: not state.is_inherited or self.closed or bool(state.error),
+            left if timeout is None else min(left, timeout))
+        return has_ended or timeout is None or timeout >= left
 
     def _after_fork(self) -> None:
         if self._watch:
             self._watch._cancelled = True  # Green threads survive a fork, so stop the watch.
         self._cursor = self._watch = None
         self._state.waiters = Waiters()
+        self._state.is_inherited = self._state.revision is not None
         self._state.cut_off()
 
     def _at_exit(self) -> None:
@@ -3480,6 +4216,7 @@ class BaseView(ProcessBound):
         with FORK_LOCK:
             if self._cursor:
                 return
+            self._reload_deadline = time.monotonic() + self._client.timeout
             self._cursor = ViewCursor(self._prefix, self._state)
         try:
             start_thread("view", self._keep, self._cursor)
@@ -3488,19 +4225,30 @@ class BaseView(ProcessBound):
             raise
 
     def _keep(self, cursor: ViewCursor) -> None:
-        failover = StreamFailover(self._client)
+        failover, logged = StreamFailover(self._client), None
         while not self.closed and cursor is self._cursor:
             try:
                 self._follow(cursor, failover)
             except Exception as error:
                 if self.closed or cursor is not self._cursor:
                     break
-                if isinstance(error, Error) and error.code in ("compacted", "future_revision"):
+                code = error.code if isinstance(error, Error) else None
+                pause: float = DENIED_SECONDS if code == "denied" else RECONNECT_SECONDS_MAX
+                if code in ("compacted", "future_revision"):
                     cursor.reached = cursor.cluster_id = None
-                elif not (isinstance(error, LocalError) and self.is_loaded()):
-                    self._error, self._ended = error, True
+                    pause = RECONNECT_SECONDS
+                else:
+                    is_final = code in (None, "usage", "too_large")
+                    if is_final or logged != code or not self._state.is_cut_off:
+                        LOG.warning("the view of %r %s: %s", self._prefix,
+                                    "has ended" if is_final else "is cut off, and retries", error)
+                    logged = code
+                    if not (isinstance(error, LocalError) and self._state.revision is not None):
+                        self._state.error = error
+                    if is_final:
+                        self._ended = self._has_failed = True
                 cursor.disconnected()
-                time.sleep(RECONNECT_SECONDS)
+                run_blocking(self._state.waiters.until(BLOCKING, lambda: self.closed, pause))
         if self.closed:
             self._state.cut_off()
 
@@ -3676,20 +4424,17 @@ class BaseLease(HasLeaseId, ProcessBound):
                        "another client may have held it meanwhile, so check the block's work")
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
-        flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
-        self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
+        self._start(await calls.write(grant_request(random_lease_id(), ttl, holder_note()), None))
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
                        holders: int | None) -> Fields:
         """Grants the lease and joins the lock's queue in a single write."""
         self.id = random_lease_id()
-        flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
-        flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
-        flags += [] if holders is None else [f"--holders={holders}"]
+        request = contend_request(self.id, ttl, holder_note(), operands, holders)
         # Register the lease now, so that `close` revokes it even if the response is still pending.
         self._client._leases.add(self)
         try:
-            joined = await calls.write("lease", ["grant", str(ttl)], None, flags)
+            joined = await calls.write(request, None)
             self._start(joined)
             return joined
         except GeneratorExit:
@@ -3725,7 +4470,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._client._leases.discard(self)
         try:
             if calls and self._is_ours:
-                await calls.call(Request("lease", ["revoke", self.id]))
+                await calls.call(revoke_request(self.id))
         except Error as error:
             self._was_already_revoked = isinstance(error, NotFound) and not error._follows_attempt
             return isinstance(error, (NotFound, Denied))
@@ -3743,7 +4488,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         """
         def revoke() -> None:
             with contextlib.suppress(Error):
-                run_blocking(Calls(client, BLOCKING).call(Request("lease", ["revoke", self.id])))
+                run_blocking(Calls(client, BLOCKING).call(revoke_request(self.id)))
             client._leases.discard(self)
 
         client = self._client
@@ -3819,7 +4564,7 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     def _renew(self, node: str) -> None:
         calls, sent = Calls(self._client, BLOCKING), clocks()
-        request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
+        request, limit = renew_request(self.id), max(self._client.timeout, 0.1)
         try:
             first, node = node, run_blocking(calls.node())
             if self._renewal_node == first:
@@ -3913,7 +4658,8 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
 
 async def close_client(calls: Calls) -> None:
     calls.client._closing = True  # Prevents registrations from acquiring new leases.
-    await revoke_and_disconnect(calls, calls.client._leases.copy())
+    leases = {lease for lease in calls.client._leases.copy() if isinstance(lease, BaseLease)}
+    await revoke_and_disconnect(calls, leases)
 
 
 async def revoke_and_disconnect(calls: Calls, leases: set[BaseLease]) -> None:
@@ -3947,8 +4693,6 @@ async def revoke_and_disconnect(calls: Calls, leases: set[BaseLease]) -> None:
 
 # The maximum delay between retries, and thus roughly the time to restore the key after an outage.
 BACKOFF_SECONDS_MAX = 2
-# The retry delay after a `Denied` error. A bastion may ban an address whose logins fail more often.
-DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
 TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
@@ -3993,7 +4737,7 @@ class BaseRegistration(ProcessBound):
             if check:
                 self._healthy_until = -math.inf
                 start_thread("check", self._run_checks, check, interval)
-            start_thread("registration", self._keep)
+            start_thread("registration", self._keep, not check)
             if not check:
                 await self._waiters.until(waiting, lambda: self._has_tried, None)
                 if (error := self.error) and not isinstance(error, TRANSIENT_ERRORS):
@@ -4018,24 +4762,37 @@ class BaseRegistration(ProcessBound):
         run_blocking(self._waiters.until(BLOCKING, self._should_stop, seconds))
 
     def _run_checks(self, check: Callable[[], object], interval: float) -> None:
+        has_raised = False
         while not self._should_stop():
             try:
-                passed = bool(run_callback(check, self._ttl))
+                passed, has_raised = bool(run_callback(check, self._ttl)), False
             except BaseException as error:
-                passed, self.error = False, error
+                if not has_raised and not self._should_stop():
+                    LOG.warning("the check of the registration %r has failed: %r", self._key, error)
+                passed, has_raised, self.error = False, True, error
             self._healthy_until = time.monotonic() + interval + self._ttl if passed else -math.inf
             self._pause(interval)
 
-    def _keep(self) -> None:
-        calls, backoff = Calls(self._client, BLOCKING), RETRY_SECONDS
+    def _keep(self, is_awaited: bool) -> None:
+        calls, backoff, logged = Calls(self._client, BLOCKING), RETRY_SECONDS, None
         try:
             while not self._should_stop():
                 try:
                     run_blocking(self._step(calls))
                     backoff = RETRY_SECONDS
+                    logged = logged if self.error else None
                     self._report_attempt()
                 except Error as error:
                     self.error = error
+                    is_raised = (is_awaited and not self._has_tried
+                                 and not isinstance(error, TRANSIENT_ERRORS))
+                    # The next step overcomes these, with a new watch or a new lease.
+                    is_routine = isinstance(error, (Compacted, NotFound))
+                    is_new = logged != error.code and not self._should_stop()
+                    if is_new and not (is_raised or is_routine):
+                        LOG.warning("the registration of %r fails, and retries: %s", self._key,
+                                    error)
+                        logged = error.code
                     self._stop_watching()
                     self._report_attempt()
                     self._pause(DENIED_SECONDS if isinstance(error, Denied) else backoff)
@@ -4123,17 +4880,23 @@ class Client(BaseClient):
     def _calls(self) -> Calls:
         return Calls(self, BLOCKING)
 
-    def get(self, key: Text) -> Entry:
-        """Reads a key. Raises `NotFound` if it does not exist."""
-        return run_blocking(self._calls.get(key))
+    @overload
+    def get(self, key: Text) -> Entry: ...
+
+    @overload
+    def get(self, key: Text, default: T) -> Entry | T: ...
+
+    def get(self, key: Text, default: Any = ...) -> Any:
+        """Reads a key. If it is missing, returns `default`, or raises `NotFound` without one."""
+        return run_blocking(self._calls.get(key, default))
 
     def get_at(self, key: Text, revision: int) -> Entry:
         """Reads a key as it was at a revision."""
-        return run_blocking(self._calls.get(key, f"--revision={revision}"))
+        return run_blocking(self._calls.get_at(key, revision))
 
-    def list(self, prefix: Text = "") -> List[Entry]:
-        """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
-        return run_blocking(self._calls.list(prefix))
+    def list(self, prefix: Text = "", limit: int | None = None) -> List[Entry]:
+        """Returns the entries under `prefix`, at most `limit`, in key order and at one revision."""
+        return run_blocking(self._calls.list(prefix, limit))
 
     def count(self, prefix: Text = "") -> int:
         """Returns the number of keys that start with `prefix`."""
@@ -4141,40 +4904,45 @@ class Client(BaseClient):
 
     def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
         """Writes a key unconditionally, and returns the revision of the write."""
-        return run_blocking(self._calls.put(key, value, request_id))
+        return run_blocking(self._calls.change(put_request(key, value), request_id))
 
     def cas(self, key: Text, revision: int, value: Text, request_id: str | None = None) -> int:
         """Writes a key only if its current revision is `revision`, and returns the new revision.
 
         Pass 0 to require that the key does not exist. Raises `ConditionFailed` on a mismatch.
         """
-        return run_blocking(self._calls.cas(key, revision, value, request_id))
+        return run_blocking(self._calls.change(cas_request(key, revision, value), request_id))
 
     def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
                  ttl: float | None = None, request_id: str | None = None) -> int:
         """Writes a key that expires with `lease` or after `ttl` seconds. Returns the revision."""
-        return run_blocking(self._calls.put_with(key, value, lease, ttl, request_id))
+        request = expiring_put_request(key, value, lease, ttl)
+        return run_blocking(self._calls.change(request, request_id))
 
     def delete(self, key: Text, request_id: str | None = None) -> int:
         """Deletes a key and returns the new revision. Raises `NotFound` if the key is missing."""
-        return run_blocking(self._calls.delete(key, request_id))
+        return run_blocking(self._calls.change(delete_request(key), request_id))
 
     def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns the revision."""
-        return run_blocking(self._calls.delete(prefix, request_id, "--prefix"))
+        return run_blocking(self._calls.change(delete_prefix_request(prefix), request_id))
 
     def compact(self, revision: int) -> None:
         """Discards the change history before `revision`."""
-        run_blocking(self._calls.compact(revision))
+        run_blocking(self._calls.write(compact_request(revision), None))
 
     def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
-            otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
+            otherwise: Sequence[Fields] = (), request_id: str | None = None) -> TxnResult:
         """Atomically runs `then` if all `compares` hold, and `otherwise` if they do not.
 
-        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict, in which
-        "succeeded" is true if all comparisons held.
+        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict. The dict,
+        like its field "succeeded", is true only if all comparisons held.
         """
         return run_blocking(self._calls.txn(compares, then, otherwise, request_id))
+
+    def status(self) -> Fields:
+        """Returns the cluster's status as one node sees it, like `paxos status -o json`."""
+        return run_blocking(self._calls.status())
 
     def export(self, prefix: Text = "") -> bytes:
         """Returns the keys and values under `prefix` as JSON Lines, all read at one revision."""
@@ -4454,5 +5222,5 @@ __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",
     "ConditionFailed", "Denied", "Entry", "Error", "Event", "Fields", "History", "Lease",
     "LocalError", "LockInfo", "Lost", "NoQuorum", "NoSpace", "NotAcquired", "NotFound", "Op",
-    "Registration", "Snapshot", "Text", "UnknownOutcome", "View", "Watch", "entry",
+    "Registration", "Snapshot", "Text", "TxnResult", "UnknownOutcome", "View", "Watch", "entry",
 ]

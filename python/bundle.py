@@ -16,13 +16,13 @@ PACKAGE = Path(__file__).resolve().parent / "paxos"
 TARGET = PACKAGE.parent.parent / "examples" / "paxos.py"
 
 # In dependency order: each module comes after the modules that it imports.
-MODULES = ["_errors", "_values", "_txn", "_waiting", "_session", "_process", "_config", "_target",
-           "_dials", "_certificate", "_channel", "_listing", "_attempt", "_link", "_master",
-           "_probe", "_cluster", "_requests", "_calls", "_watch", "_sorted", "_view", "_lease",
-           "_register", "_client", "__init__"]
+MODULES = ["_errors", "_values", "_frames", "_txn", "_txn_frames", "_messages", "_waiting",
+           "_session", "_process", "_config", "_target", "_dials", "_certificate", "_channel",
+           "_attempt", "_link", "_master", "_probe", "_cluster", "_requests", "_streams", "_calls",
+           "_watch", "_sorted", "_view", "_lease", "_register", "_client", "__init__"]
 
 HEADER = '''\
-"""A Python client that needs only the standard library and OpenSSH's ssh.
+"""A Python client that needs only the package msgpack and OpenSSH's ssh.
 
 Copy this file into your project. See docs/use/python.md for the manual.
 
@@ -32,10 +32,6 @@ for asyncio is only in that package.
 
 from __future__ import annotations
 '''
-
-
-def is_for_types(node: ast.stmt) -> bool:
-    return isinstance(node, ast.If) and getattr(node.test, "id", "") == "TYPE_CHECKING"
 
 
 def defined_names(node: ast.stmt) -> list[str]:
@@ -63,9 +59,11 @@ def bundle() -> str:
             elif isinstance(node, ast.ImportFrom):
                 if node.module == "typing":
                     from_typing.update(alias.name for alias in node.names)
+                elif node.level and node.module not in MODULES[:MODULES.index(module)]:
+                    sys.exit(f"{module}: {node.module} must come earlier in MODULES")
                 elif not node.level and node.module != "__future__":
                     sys.exit(f"{module}: write `import {node.module}`")
-            elif not is_for_types(node):
+            else:
                 for name in defined_names(node):
                     if name in defined:
                         sys.exit(f"{module}: another module also defines {name}")
@@ -77,7 +75,7 @@ def bundle() -> str:
         code = "\n".join(source.splitlines()[start:]).strip()
         gap = "\n\n" if code.startswith(("class ", "def ")) else "\n"
         parts.append(comment.replace("# \n", "#\n") + f"\n{gap}{code}\n")
-    names = ", ".join(sorted(from_typing - {"TYPE_CHECKING"}))
+    names = ", ".join(sorted(from_typing))
     typing = textwrap.fill(f"from typing import ({names})", 100, subsequent_indent=" " * 20)
     head = "".join(f"import {name}\n" for name in sorted(imports))
     return f"{HEADER}\n{head}{typing}\n\n" + "\n\n".join(parts)

@@ -1,12 +1,12 @@
-"""One attempt of a request: a line on a shared connection, or a standalone command."""
+"""One attempt of a request: a frame on a shared connection, or a standalone command."""
 
 from __future__ import annotations
 
 import time
+from typing import Callable
 
 from ._channel import Channel
 from ._errors import Error
-from ._listing import Listing
 from ._values import Fields, parse_response
 from ._waiting import FairSemaphore, Waiting
 
@@ -17,9 +17,8 @@ GRACE_SECONDS = 0.5
 class Attempt:
     """A request in flight. `lost` is the exception to raise if it gets no response."""
 
-    def __init__(self, node: str, timeout: float, lost: type[Error], is_list: bool) -> None:
+    def __init__(self, node: str, timeout: float, lost: type[Error]) -> None:
         self.node, self.lost = node, lost
-        self._listing = Listing() if is_list else None
         self.started = time.monotonic()
         self._deadline = self.started + timeout + GRACE_SECONDS
         # False as long as it is certain that the node has not received the request.
@@ -28,8 +27,6 @@ class Attempt:
     async def wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         """Returns the response, or None after at most `seconds`. Raises the attempt's error."""
         left = self._deadline - time.monotonic()
-        if self._listing:
-            left += self._listing.seconds
         response = await self._wait(waiting, max(min(seconds, left), 0))
         if response is None and left <= 0:
             raise self.abandon()
@@ -51,9 +48,6 @@ class Attempt:
     def close(self) -> None:
         raise NotImplementedError
 
-    def _parse(self, line: bytes) -> Fields:
-        return self._listing.complete(line) if self._listing else parse_response(line)
-
     async def _wait(self, waiting: Waiting, seconds: float) -> Fields | None:
         raise NotImplementedError
 
@@ -61,10 +55,10 @@ class Attempt:
 class CommandAttempt(Attempt):
     """A standalone command. It returns its permit, if it has one, when it is closed."""
 
-    def __init__(self, channel: Channel, timeout: float, lost: type[Error], is_list: bool,
-                 permits: FairSemaphore | None) -> None:
-        super().__init__(channel.node, timeout, lost, is_list)
-        self._channel, self._permits = channel, permits
+    def __init__(self, channel: Channel, timeout: float, lost: type[Error],
+                 convert: Callable[[Fields], Fields], permits: FairSemaphore | None) -> None:
+        super().__init__(channel.node, timeout, lost)
+        self._channel, self._convert, self._permits = channel, convert, permits
 
     def is_delayed_by_link(self) -> bool:
         return time.monotonic() < self._channel.heard + GRACE_SECONDS
@@ -81,12 +75,7 @@ class CommandAttempt(Attempt):
         await channel.receive_within(waiting, seconds)
         try:
             if channel.lines:
-                return self._parse(channel.lines.popleft())
-            # Reading comes first, because a sidecar fetches a page only after it has sent the last.
-            while self._listing and not channel.has_output():
-                if not self._listing.take(channel.partial):
-                    break
-                channel.heard = time.monotonic()
+                return self._convert(parse_response(channel.lines.popleft()))
         except ValueError:
             raise self.lost(f"incomplete response from {self.node}") from None
         if channel.ended:

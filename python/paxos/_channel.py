@@ -1,4 +1,4 @@
-"""Runs one command on a node, through ssh or a local socket, and reads its output line by line."""
+"""Runs one command on a node, through ssh or a local socket, and reads its output."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ import time
 from typing import IO, Sequence
 
 from ._certificate import certificate_fault
-from ._errors import (Busy, Denied, Error, LocalError, NoListener, NoProgram, NoQuorum, SshError,
-                      local_error)
+from ._config import file_stamp
+from ._errors import (Busy, CertificateLapsed, Denied, Error, LocalError, NoListener, NoProgram,
+                      NoQuorum, SshError, local_error)
 from ._process import EXITING, FORK_LOCK, ProcessBound
 from ._waiting import Waiting, start_thread
 
@@ -72,10 +73,20 @@ class Channel(ProcessBound):
         self.lines: collections.deque[bytes] = collections.deque()
         self.ended = False
         self.errors = b""
-        # When output last arrived. Before any output, it is when the command was started. Parsing
-        # a list also advances it, because that time must not count as the node's silence.
+        # When output last arrived. Before any output, it is when the command was started.
         self.started = self.heard = time.monotonic()
+        # The output that is not a whole line yet. For a binary channel, it is all unread output.
         self.partial = bytearray()
+        self.is_binary = False
+
+    @property
+    def status(self) -> int | None:
+        """The command's exit status, if it is known."""
+        return None
+
+    def as_input(self, data: bytes) -> bytes:
+        """Returns what must be written to `stream`, so that the command reads `data`."""
+        return data
 
     async def next_line(self, waiting: Waiting, deadline: float) -> bytes | None:
         """Returns the next output line, or None at the deadline or at the end of the output."""
@@ -144,7 +155,7 @@ class Channel(ProcessBound):
         await waiting.ready(self.stream, seconds)
 
     def _take(self, data: bytes) -> None:
-        if b"\n" not in data:  # Searching is much faster than splitting.
+        if self.is_binary or b"\n" not in data:  # Searching is much faster than splitting.
             self.partial += data
             return
         *whole, rest = data.split(b"\n")
@@ -169,6 +180,7 @@ class SshChannel(Channel):
                  stdin: bytes | None, certificates: Sequence[str], behind_sshd: bool) -> None:
         super().__init__(node)
         self._certificates = [os.path.join(folder or "", path) for path in certificates]
+        self._stamps = [*map(file_stamp, self._certificates)]
         self._drained = 0.0
         self._is_logging_in, self._is_stopped = behind_sshd, False
         self._login_deadline = time.monotonic() + LOGIN_SECONDS_MAX
@@ -199,6 +211,10 @@ class SshChannel(Channel):
                 raise NoProgram("ssh not found in PATH", "install the OpenSSH client") from error
             raise local_error("start ssh", error) from error
 
+    @property
+    def status(self) -> int | None:
+        return self._ssh.returncode
+
     def receive(self) -> None:
         super().receive()
         now = time.monotonic()
@@ -223,9 +239,12 @@ class SshChannel(Channel):
         is_local = re.search(SSH_LOCAL, reason) or (
             self._is_logging_in and "Host key verification failed" in reason)
         if not is_local and re.search(r"Permission denied \(|Too many authentication", reason):
-            faults = filter(None, map(certificate_fault, self._certificates))
-            return Denied(f"the login for {self.node} was refused: {reason}",
-                          next(faults, "check the key and the certificate in the ssh_config"))
+            fault = next(filter(None, map(certificate_fault, self._certificates)), None)
+            # ssh may have read the certificate just before it was renewed.
+            has_lapsed = fault or self._stamps != [*map(file_stamp, self._certificates)]
+            return (CertificateLapsed if has_lapsed else Denied)(
+                f"the login for {self.node} was refused: {reason}",
+                fault or "check the key and the certificate in the ssh_config")
         if not is_local and re.search(NOT_SENT, reason):
             return super().failure(NoQuorum)
         status = self._ssh.returncode
@@ -286,19 +305,19 @@ class SocketChannel(Channel):
     """A command sent over a Unix socket.
 
     An explicit frame marks the end of the input, so the server cannot mistake a broken connection
-    for complete input.
+    for complete input. If `stdin` is None, the input stays open.
     """
 
-    def __init__(self, path: str, command: bytes, stdin: bytes) -> None:
+    def __init__(self, path: str, command: bytes, stdin: bytes | None) -> None:
         super().__init__(path)
         if len(command) > CHUNK_BYTES_MAX:
             error = Error("the command is longer than 1 MiB", "see docs/reference/limits.md")
             error.code = "too_large"
             raise error
-        chunks = [(STDIN, stdin[at:at + READ_BYTES]) for at in range(0, len(stdin), READ_BYTES)]
-        self._unsent = memoryview(b"".join(
-            CHUNK_HEADER.pack(kind, len(data)) + data
-            for kind, data in [(COMMAND, command), *chunks, (STDIN_END, b"")]))
+        chunks = [CHUNK_HEADER.pack(COMMAND, len(command)), command]
+        if stdin is not None:
+            chunks += self.as_input(stdin), CHUNK_HEADER.pack(STDIN_END, 0)
+        self._unsent = memoryview(b"".join(chunks))
         self._unread = bytearray()
         self._status: int | None = None
         try:
@@ -318,6 +337,10 @@ class SocketChannel(Channel):
         except OSError as error:
             raise local_error(f"connect to {path}", error) from error
         self._send()
+
+    def as_input(self, data: bytes) -> bytes:
+        chunks = [data[at:at + READ_BYTES] for at in range(0, len(data), READ_BYTES)]
+        return b"".join([CHUNK_HEADER.pack(STDIN, len(chunk)) + chunk for chunk in chunks])
 
     async def succeeded(self, waiting: Waiting) -> bool:
         return self._status == 0

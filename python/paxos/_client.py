@@ -12,8 +12,10 @@ from ._calls import Calls
 from ._cluster import BaseClient
 from ._errors import LocalError
 from ._lease import BaseLease, acquire_lock, close_client
+from ._messages import (cas_request, compact_request, delete_prefix_request, delete_request,
+                        expiring_put_request, put_request)
 from ._register import BaseRegistration
-from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text
+from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, TxnResult
 from ._view import BaseView, Snapshot, ThreadViewReader
 from ._waiting import BLOCKING, Flag, T, run_blocking, run_callback, start_thread
 from ._watch import BaseWatch, EventCursor, LeaderCursor
@@ -32,17 +34,23 @@ class Client(BaseClient):
     def _calls(self) -> Calls:
         return Calls(self, BLOCKING)
 
-    def get(self, key: Text) -> Entry:
-        """Reads a key. Raises `NotFound` if it does not exist."""
-        return run_blocking(self._calls.get(key))
+    @overload
+    def get(self, key: Text) -> Entry: ...
+
+    @overload
+    def get(self, key: Text, default: T) -> Entry | T: ...
+
+    def get(self, key: Text, default: Any = ...) -> Any:
+        """Reads a key. If it is missing, returns `default`, or raises `NotFound` without one."""
+        return run_blocking(self._calls.get(key, default))
 
     def get_at(self, key: Text, revision: int) -> Entry:
         """Reads a key as it was at a revision."""
-        return run_blocking(self._calls.get(key, f"--revision={revision}"))
+        return run_blocking(self._calls.get_at(key, revision))
 
-    def list(self, prefix: Text = "") -> List[Entry]:
-        """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
-        return run_blocking(self._calls.list(prefix))
+    def list(self, prefix: Text = "", limit: int | None = None) -> List[Entry]:
+        """Returns the entries under `prefix`, at most `limit`, in key order and at one revision."""
+        return run_blocking(self._calls.list(prefix, limit))
 
     def count(self, prefix: Text = "") -> int:
         """Returns the number of keys that start with `prefix`."""
@@ -50,40 +58,45 @@ class Client(BaseClient):
 
     def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
         """Writes a key unconditionally, and returns the revision of the write."""
-        return run_blocking(self._calls.put(key, value, request_id))
+        return run_blocking(self._calls.change(put_request(key, value), request_id))
 
     def cas(self, key: Text, revision: int, value: Text, request_id: str | None = None) -> int:
         """Writes a key only if its current revision is `revision`, and returns the new revision.
 
         Pass 0 to require that the key does not exist. Raises `ConditionFailed` on a mismatch.
         """
-        return run_blocking(self._calls.cas(key, revision, value, request_id))
+        return run_blocking(self._calls.change(cas_request(key, revision, value), request_id))
 
     def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
                  ttl: float | None = None, request_id: str | None = None) -> int:
         """Writes a key that expires with `lease` or after `ttl` seconds. Returns the revision."""
-        return run_blocking(self._calls.put_with(key, value, lease, ttl, request_id))
+        request = expiring_put_request(key, value, lease, ttl)
+        return run_blocking(self._calls.change(request, request_id))
 
     def delete(self, key: Text, request_id: str | None = None) -> int:
         """Deletes a key and returns the new revision. Raises `NotFound` if the key is missing."""
-        return run_blocking(self._calls.delete(key, request_id))
+        return run_blocking(self._calls.change(delete_request(key), request_id))
 
     def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns the revision."""
-        return run_blocking(self._calls.delete(prefix, request_id, "--prefix"))
+        return run_blocking(self._calls.change(delete_prefix_request(prefix), request_id))
 
     def compact(self, revision: int) -> None:
         """Discards the change history before `revision`."""
-        run_blocking(self._calls.compact(revision))
+        run_blocking(self._calls.write(compact_request(revision), None))
 
     def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
-            otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
+            otherwise: Sequence[Fields] = (), request_id: str | None = None) -> TxnResult:
         """Atomically runs `then` if all `compares` hold, and `otherwise` if they do not.
 
-        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict, in which
-        "succeeded" is true if all comparisons held.
+        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict. The dict,
+        like its field "succeeded", is true only if all comparisons held.
         """
         return run_blocking(self._calls.txn(compares, then, otherwise, request_id))
+
+    def status(self) -> Fields:
+        """Returns the cluster's status as one node sees it, like `paxos status -o json`."""
+        return run_blocking(self._calls.status())
 
     def export(self, prefix: Text = "") -> bytes:
         """Returns the keys and values under `prefix` as JSON Lines, all read at one revision."""

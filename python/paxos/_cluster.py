@@ -8,34 +8,45 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import itertools
 import math
 import os
 import sys
 import threading
 import time
 import weakref
-from typing import TYPE_CHECKING, Callable
+from typing import Callable
 
 from ._channel import LOGIN_SECONDS_MAX, Channel, SocketChannel, SshChannel
 from ._config import SshConfig
 from ._dials import DialLimit
 from ._errors import Closed, LocalError, NoHost
-from ._link import BATCH_COMMAND, Link
+from ._frames import RPC_COMMAND, RPC_SUBSYSTEM
+from ._link import Link
 from ._master import Master, MasterChannel
 from ._probe import (BANNER_SECONDS, DISTANT_SECONDS, NEXT_PROBE_SECONDS, PROBE_SECONDS_MAX,
                      SILENT_SECONDS, Probe)
 from ._process import EXITING, ProcessBound
 from ._session import Session
 from ._target import FilePath, find_target
+from ._values import HasLeaseId
 from ._waiting import FairSemaphore
-
-if TYPE_CHECKING:
-    from ._lease import BaseLease
 
 # The two lanes. Lease renewals have their own link, so that they never queue behind other calls.
 CALLS, RENEWALS = "calls", "renewals"
 
-# The minimum time between two attempts to open the connection that streams to a node share.
+# A sidecar stops reading a link that has 64 requests in flight, even if they are idle polls. Unless
+# a link is known to lead to a node, watches therefore have lanes of their own, with this many each.
+WATCHES_PER_LANE_MAX = 60
+# A link of such a lane closes after this idle time.
+WATCHES_IDLE_SECONDS = 10
+# A socket admits few connections, and they are cheap to open. So a link to a socket closes after a
+# short idle time, and a busy link for calls is replaced at this age to let waiting clients in.
+SOCKET_IDLE_SECONDS, SOCKET_AGE_SECONDS = 0.1, 1
+# How long the client uses commands after a host has refused frames, before it tries them again.
+COMMANDS_SECONDS = 300
+
+# The minimum time between two attempts to open the connection that commands to a node share.
 MASTER_RETRY_SECONDS = 10
 
 # The maximum number of concurrent calls with a dedicated connection. It keeps the process from
@@ -99,10 +110,11 @@ class BaseClient(ProcessBound):
         self._hedge_debt, self._responding = 0, ""
         self._links: dict[tuple[str, str], Link] = {}
         self._masters: dict[str, Master] = {}
-        # When a shared connection may next be opened, for each node that has had a stream.
+        # When a shared connection may next be opened, for each node that has run a command.
         self._masters_due: dict[str, float] = {}
         self._channels: weakref.WeakSet[Channel] = weakref.WeakSet()
-        self._leases: set[BaseLease] = set()
+        self._leases: set[HasLeaseId] = set()
+        self._commands_until = 0.0
 
     def _after_fork(self) -> None:
         self._forget_all()
@@ -169,6 +181,9 @@ class BaseClient(ProcessBound):
     def _is_behind_sshd(self, node: str) -> bool:
         return self._config is not None and node in self._config.behind_sshd
 
+    def _is_on_host(self, node: str) -> bool:
+        return self._config is not None and node in self._config.on_hosts
+
     def _seconds_per_node(self) -> float:
         return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
 
@@ -192,10 +207,11 @@ class BaseClient(ProcessBound):
             self._first_node()
             channel: Channel
             if not self._config:
-                channel = SocketChannel(node, command, stdin or b"")
+                channel = SocketChannel(node, command, stdin)
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 seconds = self._seconds_to_connect(node)
                 options = [*self.options, "-o", f"ConnectTimeout={seconds}"]
+                options += ["-s"] if command == RPC_SUBSYSTEM else []
                 master = self._master(self._config, node, options) if may_share else None
                 channel = (master and master.session(command, seconds)) or SshChannel(
                     node, options, self._folder, command, stdin, self._config.certificates(node),
@@ -207,9 +223,9 @@ class BaseClient(ProcessBound):
             return channel
 
     def _master(self, config: SshConfig, node: str, options: list[str]) -> Master | None:
-        """Returns the connection that streams to `node` share. The second stream starts it.
+        """Returns the connection that commands on `node` share. The second command starts it.
 
-        No stream waits for this connection, so its failures need no reporting.
+        No command waits for this connection, so its failures need no reporting.
         """
         if sys.platform != "linux" or self._is_behind_sshd(node) or EXITING.is_set():
             return None
@@ -231,24 +247,44 @@ class BaseClient(ProcessBound):
         return None
 
     def _link(self, lane: str, node: str) -> Link | None:
-        """Returns the lane's link to `node`, or None if each call must open its own channel.
+        """Returns the lane's link to `node`, or None if each request must run as a command.
 
-        Local sockets use no links, because their channels are cheap and need no reader thread.
+        Renewals on a socket have no link, because a sidecar always admits short connections.
         """
-        if self._is_local or EXITING.is_set():
+        if (self._is_local and lane == RENEWALS) or EXITING.is_set():
             return None
         link = self._links.get((lane, node))
         if link and link.is_usable and link.is_open:
-            return link
+            link.used = time.monotonic()
+            if not (self._is_local and lane == CALLS
+                    and link.used > link.started + SOCKET_AGE_SECONDS):
+                return link
+            link.is_usable = False
         with self._mutex:
+            if any(old.lacks_frames() for old in self._links.copy().values()):
+                self._commands_until = time.monotonic() + COMMANDS_SECONDS
+                for its_lane, _ in self._links.copy():
+                    self._retire(its_lane, Link.lacks_frames)
             self._retire(lane, lambda old: not old.is_usable or not self._should_keep(old, node))
+            is_on_host = self._is_on_host(node)
             if (lane, node) not in self._links:
-                channel = self._open(node, BATCH_COMMAND, None)
+                if is_on_host and time.monotonic() < self._commands_until:
+                    return None
+                channel = self._open(node, RPC_COMMAND if is_on_host else RPC_SUBSYSTEM, None)
+                idle = math.inf if lane in (CALLS, RENEWALS) else WATCHES_IDLE_SECONDS
                 try:
-                    self._links[lane, node] = Link(channel)
+                    link = Link(channel, SOCKET_IDLE_SECONDS if self._is_local else idle)
                 except LocalError:
                     return None
+                self._links[lane, node] = link
             return self._links.get((lane, node))
+
+    def _watch_link(self, node: str) -> Link | None:
+        """Returns a link with capacity for a watch. Hold `_mutex` until the watch is on it."""
+        if not (self._is_local or self._is_on_host(node)):
+            return self._link(CALLS, node)
+        links = (self._link(f"watches {number}", node) for number in itertools.count())
+        return next(it for it in links if not it or it.follower_count() < WATCHES_PER_LANE_MAX)
 
     def _should_keep(self, link: Link, node: str) -> bool:
         """Returns whether to keep `link` while the client tries `node`.

@@ -40,8 +40,10 @@ class SshConfig:
         self._read(path, [], [])
         self.nodes = self._find_nodes()
         self.indirect = {node for node in self.nodes if self._hops(node)}
+        # The nodes that ssh may reach through the `paxos` command on their host.
+        self.on_hosts = {node for node in self.nodes if not self._cluster(node)}
         # The nodes for which ssh may log in to an sshd: a bastion's, or that of the node's host.
-        self.behind_sshd = self.indirect | {node for node in self.nodes if not self._cluster(node)}
+        self.behind_sshd = self.indirect | self.on_hosts
 
     def is_stale(self) -> bool:
         return any(file_stamp(path) != stamp for path, stamp in self._stamps.items())

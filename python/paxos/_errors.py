@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from typing import Any
 
 # The hints in a node's errors refer to the command line. These substitutions rewrite them for the
 # Python API.
@@ -132,6 +131,14 @@ class SessionExpired(NoQuorum):
     """The client's write session has expired. Nothing was written."""
 
 
+class Incomplete(UnknownOutcome):
+    """A frame has only part of a transaction's results. The `txn` command can fetch the rest."""
+
+
+class CertificateLapsed(Denied):
+    """A login was refused because of the certificate's dates, so a renewal will fix it."""
+
+
 def cluster_replaced(oldest: int | None = None) -> Compacted:
     """Returns the error for a revision of a previous cluster."""
     return Compacted("the cluster was replaced by a restore or a new deployment, so the history of "
@@ -145,8 +152,10 @@ def python_hint(hint: str) -> str:
     return hint
 
 
-def failure(code: str, *details: Any, reason: str | None = None) -> Error:
+def failure(code: str, message: str, hint: str, revision: int | None = None, *,
+            reason: str | None = None) -> Error:
     """Returns the exception for an error code, or a plain `Error` if the code has no subclass."""
+    details = message, python_hint(hint), revision
     if code == "session_expired":
         return SessionExpired(*details)
     kinds = {kind.code: kind for kind in Error.__subclasses__()}

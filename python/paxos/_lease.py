@@ -16,10 +16,11 @@ from ._cluster import RENEWALS, BaseClient
 from ._dials import DIAL_POLL_SECONDS
 from ._errors import (Closed, Denied, Error, LocalError, Lost, NoQuorum, NotAcquired, NotFound,
                       SshError, UnknownOutcome, failure)
+from ._messages import Request, contend_request, grant_request, renew_request, revoke_request
 from ._process import ProcessBound
-from ._requests import RETRIED, Request, StreamFailover
+from ._requests import RETRIED, StreamFailover
 from ._txn import Compare
-from ._values import Fields, HasLeaseId, Text, as_bytes, field, parse_response
+from ._values import Fields, HasLeaseId, Text, field, parse_response
 from ._waiting import BLOCKING, Flag, check_cancel, run_blocking, start_thread
 
 AnyLease = TypeVar("AnyLease", bound="BaseLease")
@@ -183,20 +184,17 @@ class BaseLease(HasLeaseId, ProcessBound):
                        "another client may have held it meanwhile, so check the block's work")
 
     async def _grant(self, calls: Calls, ttl: float) -> None:
-        flags = [f"--note={holder_note()}", f"--id={random_lease_id()}"]
-        self._start(await calls.write("lease", ["grant", str(ttl)], None, flags))
+        self._start(await calls.write(grant_request(random_lease_id(), ttl, holder_note()), None))
 
     async def _contend(self, calls: Calls, ttl: float, operands: Sequence[Text],
                        holders: int | None) -> Fields:
         """Grants the lease and joins the lock's queue in a single write."""
         self.id = random_lease_id()
-        flags: list[Text] = [f"--id={self.id}", f"--note={holder_note()}"]
-        flags += [flag + as_bytes(it) for flag, it in zip([b"--lock=", b"--value="], operands)]
-        flags += [] if holders is None else [f"--holders={holders}"]
+        request = contend_request(self.id, ttl, holder_note(), operands, holders)
         # Register the lease now, so that `close` revokes it even if the response is still pending.
         self._client._leases.add(self)
         try:
-            joined = await calls.write("lease", ["grant", str(ttl)], None, flags)
+            joined = await calls.write(request, None)
             self._start(joined)
             return joined
         except GeneratorExit:
@@ -232,7 +230,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         self._client._leases.discard(self)
         try:
             if calls and self._is_ours:
-                await calls.call(Request("lease", ["revoke", self.id]))
+                await calls.call(revoke_request(self.id))
         except Error as error:
             self._was_already_revoked = isinstance(error, NotFound) and not error._follows_attempt
             return isinstance(error, (NotFound, Denied))
@@ -250,7 +248,7 @@ class BaseLease(HasLeaseId, ProcessBound):
         """
         def revoke() -> None:
             with contextlib.suppress(Error):
-                run_blocking(Calls(client, BLOCKING).call(Request("lease", ["revoke", self.id])))
+                run_blocking(Calls(client, BLOCKING).call(revoke_request(self.id)))
             client._leases.discard(self)
 
         client = self._client
@@ -326,7 +324,7 @@ class BaseLease(HasLeaseId, ProcessBound):
 
     def _renew(self, node: str) -> None:
         calls, sent = Calls(self._client, BLOCKING), clocks()
-        request, limit = Request("lease", ["renew", self.id]), max(self._client.timeout, 0.1)
+        request, limit = renew_request(self.id), max(self._client.timeout, 0.1)
         try:
             first, node = node, run_blocking(calls.node())
             if self._renewal_node == first:
@@ -420,7 +418,8 @@ async def wait_for_lock(calls: Calls, verb: str, operands: Sequence[Text], flags
 
 async def close_client(calls: Calls) -> None:
     calls.client._closing = True  # Prevents registrations from acquiring new leases.
-    await revoke_and_disconnect(calls, calls.client._leases.copy())
+    leases = {lease for lease in calls.client._leases.copy() if isinstance(lease, BaseLease)}
+    await revoke_and_disconnect(calls, leases)
 
 
 async def revoke_and_disconnect(calls: Calls, leases: set[BaseLease]) -> None:

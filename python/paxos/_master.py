@@ -1,7 +1,7 @@
-"""Runs streams as sessions of one ssh connection, so that each does not have to log in.
+"""Runs commands as sessions of one ssh connection, so that each does not have to log in.
 
 The connection is an `ssh` process in `ControlMaster` mode. The client requests sessions on its
-control socket, as OpenSSH's PROTOCOL.mux describes. Calls and lease renewals never use it.
+control socket, as OpenSSH's PROTOCOL.mux describes. Frames never use it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from typing import NamedTuple, Sequence
 
 from ._channel import ERROR_BYTES, READ_BYTES, SEND_FLAGS, Channel, SshChannel, socket_pair
 from ._errors import LocalError
-from ._link import BATCH_COMMAND, Link
+from ._frames import RPC_SUBSYSTEM
+from ._link import Link
 from ._process import FORK_LOCK, ProcessBound
 from ._waiting import Waiting
 
@@ -93,7 +94,8 @@ class MasterChannel(SshChannel):
             if not PLAIN_FOLDER.fullmatch(self._private.path):
                 raise LocalError(f"ssh cannot create the socket {path}", "change TMPDIR")
             sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", path]
-            super().__init__(node, [*sharing, *options], folder, BATCH_COMMAND, None, [], False)
+            super().__init__(node, ["-s", *sharing, *options], folder, RPC_SUBSYSTEM, None, [],
+                             False)
         except BaseException:
             self._private.remove()
             raise
@@ -131,7 +133,7 @@ class MasterChannel(SshChannel):
 
 
 class Master(Link):
-    """A shared connection. Its own command only reports when the login has finished."""
+    """A shared connection. Its own channel only reports when the login has finished."""
 
     channel: MasterChannel
 
@@ -165,10 +167,8 @@ class Master(Link):
         self.retire()
 
     def release(self, ticket: object) -> None:
-        self._used = time.monotonic()
         self._sessions.discard(ticket)
-        if not self.is_usable:
-            self.retire()
+        self.leave()
 
     def _is_in_use(self) -> bool:
         return bool(self._sessions)

@@ -12,9 +12,11 @@ from typing import Callable
 
 from ._calls import Calls
 from ._cluster import BaseClient
-from ._errors import Busy, Closed, Denied, Error, NoListener, NoQuorum, NotFound, UnknownOutcome
+from ._errors import (Busy, Closed, Compacted, Denied, Error, NoListener, NoQuorum, NotFound,
+                      UnknownOutcome)
 from ._lease import RETRY_SECONDS, BaseLease
 from ._process import ProcessBound
+from ._requests import DENIED_SECONDS, LOG
 from ._txn import Compare, Op
 from ._values import Event, Text, as_bytes
 from ._waiting import (BLOCKING, FLAG_SECONDS, Waiters, Waiting, run_blocking, run_callback,
@@ -23,8 +25,6 @@ from ._watch import BaseWatch, EventCursor
 
 # The maximum delay between retries, and thus roughly the time to restore the key after an outage.
 BACKOFF_SECONDS_MAX = 2
-# The retry delay after a `Denied` error. A bastion may ban an address whose logins fail more often.
-DENIED_SECONDS = 10
 
 # Transient errors. `register` does not raise them, so that a service can start during an outage.
 TRANSIENT_ERRORS = (NoQuorum, Busy, UnknownOutcome, NoListener, NotFound)
@@ -69,7 +69,7 @@ class BaseRegistration(ProcessBound):
             if check:
                 self._healthy_until = -math.inf
                 start_thread("check", self._run_checks, check, interval)
-            start_thread("registration", self._keep)
+            start_thread("registration", self._keep, not check)
             if not check:
                 await self._waiters.until(waiting, lambda: self._has_tried, None)
                 if (error := self.error) and not isinstance(error, TRANSIENT_ERRORS):
@@ -94,24 +94,37 @@ class BaseRegistration(ProcessBound):
         run_blocking(self._waiters.until(BLOCKING, self._should_stop, seconds))
 
     def _run_checks(self, check: Callable[[], object], interval: float) -> None:
+        has_raised = False
         while not self._should_stop():
             try:
-                passed = bool(run_callback(check, self._ttl))
+                passed, has_raised = bool(run_callback(check, self._ttl)), False
             except BaseException as error:
-                passed, self.error = False, error
+                if not has_raised and not self._should_stop():
+                    LOG.warning("the check of the registration %r has failed: %r", self._key, error)
+                passed, has_raised, self.error = False, True, error
             self._healthy_until = time.monotonic() + interval + self._ttl if passed else -math.inf
             self._pause(interval)
 
-    def _keep(self) -> None:
-        calls, backoff = Calls(self._client, BLOCKING), RETRY_SECONDS
+    def _keep(self, is_awaited: bool) -> None:
+        calls, backoff, logged = Calls(self._client, BLOCKING), RETRY_SECONDS, None
         try:
             while not self._should_stop():
                 try:
                     run_blocking(self._step(calls))
                     backoff = RETRY_SECONDS
+                    logged = logged if self.error else None
                     self._report_attempt()
                 except Error as error:
                     self.error = error
+                    is_raised = (is_awaited and not self._has_tried
+                                 and not isinstance(error, TRANSIENT_ERRORS))
+                    # The next step overcomes these, with a new watch or a new lease.
+                    is_routine = isinstance(error, (Compacted, NotFound))
+                    is_new = logged != error.code and not self._should_stop()
+                    if is_new and not (is_raised or is_routine):
+                        LOG.warning("the registration of %r fails, and retries: %s", self._key,
+                                    error)
+                        logged = error.code
                     self._stop_watching()
                     self._report_attempt()
                     self._pause(DENIED_SECONDS if isinstance(error, Denied) else backoff)

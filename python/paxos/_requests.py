@@ -1,8 +1,7 @@
 """Sends requests, failing over from node to node until a node responds or the timeout expires.
 
-A request is sent either as one line on a shared `paxos batch` connection (a "link"), or as a
-standalone command. The `lane` argument selects the link: ordinary calls and lease renewals each
-have their own.
+A request is sent either as a frame on a shared connection (a "link"), or as a standalone command.
+The `lane` argument selects the link: ordinary calls and lease renewals each have their own.
 
 Every attempt may use all of the remaining time. If it is late, the request is also sent to the
 next node, and the first definite result wins. This is known as hedging.
@@ -15,19 +14,23 @@ import logging
 import math
 import os
 import time
-from typing import Sequence
 
 from ._attempt import GRACE_SECONDS, Attempt, CommandAttempt
 from ._channel import Channel
 from ._cluster import CALLS, INDIRECT_SECONDS_MIN, RENEWALS, BaseClient
 from ._dials import DIAL_POLL_SECONDS
-from ._errors import (Busy, Closed, ConditionFailed, Denied, Error, LocalError, NoHost, NoListener,
-                      NoQuorum, NoSpace, NotFound, SessionExpired, SshError, UnknownOutcome)
-from ._link import BATCH_LINE_MAX, Link, LinkAttempt
+from ._errors import (Busy, CertificateLapsed, Closed, ConditionFailed, Denied, Error, Incomplete,
+                      LocalError, NoHost, NoListener, NoQuorum, NoSpace, NotFound, SessionExpired,
+                      SshError, UnknownOutcome)
+from ._frames import FRAME_IDS
+from ._link import Link, LinkAttempt
+from ._messages import OPERAND_BYTES_MAX, Request
 from ._probe import PROBE_POLL_SECONDS
 from ._session import Session, random_id
-from ._values import Fields, Text, enclosed, parse_response, quoted
+from ._values import Fields, parse_response
 from ._waiting import FLAG_SECONDS, Flag, Waiting, check_cancel
+
+LOG = logging.getLogger("paxos")
 
 # The errors after which another node or a later attempt may succeed.
 RETRIED = (NoQuorum, Busy, UnknownOutcome, SshError, NoListener, NoHost)
@@ -41,50 +44,25 @@ LATE_POLL_SECONDS = 0.02
 # of an overloaded cluster. A client may make HEDGES_OWED_MAX hedges before it has paid for them.
 RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 
-# A standalone command receives data larger than this on standard input instead of as an argument.
-OPERAND_BYTES_MAX = 8192
+# A larger request exceeds the node's limits. As a frame, it might make the node close the link.
+REQUEST_BYTES_MAX = 2 << 20
 
 # A stream pauses this long before it tries the next node. After each round through all nodes it
 # pauses twice as long as after the previous round, up to the maximum.
 RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
 # The pauses start short again if the previous attempt was due this long ago.
 STABLE_SECONDS = 10
+# The pause after a `Denied` error. A bastion may ban an address whose logins fail more often.
+DENIED_SECONDS = 10
 
 
-class Request:
-    """A command and its arguments. `data` is a final operand that may be sent on stdin instead.
-
-    With `is_list`, the items of the response are converted to entries as they arrive.
-    """
-
-    def __init__(self, verb: str, operands: Sequence[Text], flags: Sequence[Text] = (),
-                 data: bytes | None = None, is_list: bool = False) -> None:
-        self.verb, self.is_list = verb.encode(), is_list
-        self.flags, self.operands, self.data = flags, operands, data
-
-    def line(self, timeout: float) -> bytes | None:
-        """Formats the request as a batch line. Returns None if it needs a standalone command."""
-        # Put the operands last. A line that is truncated between two arguments then lacks an
-        # operand, so the node rejects it.
-        words = [*map(enclosed, self.flags), b"--", *map(enclosed, self.operands)]
-        line = b"%b --timeout=%.2f %b" % (self.verb, timeout, b" ".join(words))
-        if self.data is not None:
-            line += b" " + enclosed(self.data)
-        return None if b"\n" in line or len(line) > BATCH_LINE_MAX or self.data == b"-" else line
-
-    def open(self, client: BaseClient, node: str, timeout: float, stdin: bytes = b"",
-             is_stream: bool = False) -> Channel:
-        """Starts the request as a standalone command. Streams may share an ssh connection."""
-        words = [*map(quoted, self.flags), b"--", *map(quoted, self.operands)]
-        command = b"paxos %b -ojson --timeout=%.2f %b" % (self.verb, timeout, b" ".join(words))
-        if self.data is not None:
-            if len(self.data) > OPERAND_BYTES_MAX or b"\0" in self.data or self.data == b"-":
-                command, stdin = command + b" -", self.data
-            else:
-                command += b" " + quoted(self.data)
-        # On a shared connection, a node could mistake interrupted input for complete input.
-        may_share = is_stream and not stdin and len(command) <= OPERAND_BYTES_MAX
-        return client._open(node, command, stdin, may_share)
+def open_command(client: BaseClient, node: str, request: Request, timeout: float,
+                 stdin: bytes = b"") -> Channel:
+    """Starts a request as a standalone command. Recipes may share an ssh connection."""
+    command, data = request.command(timeout)
+    # On a shared connection, a node could mistake interrupted input for complete input.
+    may_share = not (request.frame or request.data or stdin) and len(command) <= OPERAND_BYTES_MAX
+    return client._open(node, command, stdin or data, may_share)
 
 
 class Failover:
@@ -107,13 +85,13 @@ class StreamFailover(Failover):
     def __init__(self, client: BaseClient) -> None:
         super().__init__(client)
         self._failures, self._pause, self._retry_at = 0, RECONNECT_SECONDS, 0.0
-        self._was_served = self._has_warned = False
+        self._was_served = self._has_warned = self._was_denied = False
         self._may_dial = True
         # When the stream began to fail, if it has not been served since.
         self._failing_since: float | None = None
 
     def served(self) -> None:
-        self._was_served, self._failing_since = True, None
+        self._was_served, self._was_denied, self._failing_since = True, False, None
         self._client._dials.responded()
 
     def lasted(self, started: float) -> None:
@@ -122,7 +100,7 @@ class StreamFailover(Failover):
             self._was_served, self._failing_since = True, None
 
     def leave(self, node: str, error: Error) -> bool:
-        """Also returns False if the stream has been refused as busy from its start."""
+        """Also returns False if the stream has been refused as busy or denied from its start."""
         self._client._dials.record(node, error)
         self._may_dial = False
         now, pause = time.monotonic(), RECONNECT_SECONDS
@@ -130,18 +108,23 @@ class StreamFailover(Failover):
             self._failures, self._pause, self._has_warned = 0, RECONNECT_SECONDS, False
         self._failing_since = self._failing_since or now
         is_lasting = now >= self._failing_since + self._client.timeout
-        if is_lasting and isinstance(error, Busy) and not self._was_served:
+        is_denied = isinstance(error, CertificateLapsed)
+        if (is_denied or (is_lasting and isinstance(error, Busy))) and not self._was_served:
             return False
+        if is_denied and not self._was_denied:
+            LOG.warning("a stream is denied, and waits for a valid certificate: %s", error)
+            self._has_warned = True
+        self._was_denied = is_denied
         cannot_move = error.reason == "behind" and len(self._client.nodes) == 1
         if (is_lasting or cannot_move) and not self._has_warned and not self._client._closed:
             self._has_warned = True
-            logging.getLogger("paxos").warning("a stream is interrupted, and retries: %s", error)
+            LOG.warning("a stream is interrupted, and retries: %s", error)
         self._failures += 1
         if self._failures >= len(self._client.nodes):
             self._failures, self._pause = 0, min(2 * self._pause, RECONNECT_SECONDS_MAX)
             # The jitter keeps the streams of many clients from returning at the same moment.
             pause = self._pause * (1 - os.urandom(1)[0] / 512)
-        self._retry_at = now + pause
+        self._retry_at = now + (DENIED_SECONDS if is_denied else pause)
         return super().leave(node, error)
 
     async def pauses(self, waiting: Waiting, deadline: float) -> bool:
@@ -174,8 +157,7 @@ class Requests:
             await self.waiting.sleep(PROBE_POLL_SECONDS)
         return node
 
-    async def write(self, verb: str, operands: Sequence[Text], request_id: str | None,
-                    flags: Sequence[Text] = (), data: bytes | None = None) -> Fields:
+    async def write(self, request: Request, request_id: str | None) -> Fields:
         """Sends a write with a request id, so that it is applied only once even if retried."""
         session = self.client._session
         if session.is_over:
@@ -183,7 +165,7 @@ class Requests:
         if numbered := None if request_id else session.begin():
             number, goes_on = numbered[0], False
             try:
-                response = await self._write(verb, operands, numbered[1], flags, data)
+                response = await self._write(request, numbered[1])
                 goes_on = True
                 return response
             except SessionExpired:
@@ -201,11 +183,10 @@ class Requests:
                     session.in_flight.discard(number)
                 else:
                     session.is_over = True
-        return await self._write(verb, operands, request_id or random_id(), flags, data)
+        return await self._write(request, request_id or random_id())
 
-    async def _write(self, verb: str, operands: Sequence[Text], request_id: str,
-                     flags: Sequence[Text], data: bytes | None) -> Fields:
-        request = Request(verb, operands, [*flags, f"--request-id={request_id}"], data)
+    async def _write(self, request: Request, request_id: str) -> Fields:
+        request.request_id = str(request_id)
         try:
             return await self.call(request, UnknownOutcome)
         except UnknownOutcome as error:
@@ -223,21 +204,21 @@ class Requests:
         def left() -> float:
             return max(deadline - time.monotonic(), RETRY_PAUSE_SECONDS)
 
-        client = self.client
-        line = None if client._is_local else request.line(left())
-        link = client._link(lane, node) if lane and line else None
-        if lane and link and line:
+        client, frame = self.client, request.frame
+        if lane and frame and (link := client._link(lane, node)):
             if not link.was_asked and client._is_behind_sshd(node):
                 limit = left() if lane == RENEWALS else min(left(), client._seconds_per_node())
                 link = await self._connected(lane, link, limit)
-                line = request.line(left()) or line
-            return LinkAttempt(link, line, left(), lost, request.is_list)
+            frame_id, timeout = next(FRAME_IDS), left()
+            packed = frame.pack(frame_id, timeout, request.request_id)
+            if len(packed) <= REQUEST_BYTES_MAX:
+                return LinkAttempt(link, frame, frame_id, packed, timeout, lost)
         permits = None if lane == RENEWALS else client._permits
         if permits and not await permits.acquire(self.waiting, left()):
             raise Busy("this client has too many requests in flight", "send fewer at a time")
         try:
-            channel = request.open(client, node, left())
-            return CommandAttempt(channel, left(), lost, request.is_list, permits)
+            channel = open_command(client, node, request, left())
+            return CommandAttempt(channel, left(), lost, request.convert, permits)
         except BaseException:
             if permits:
                 permits.release()
@@ -264,7 +245,7 @@ class Requests:
     async def all_lines(self, node: str, request: Request, stdin: bytes = b"",
                         cancel: Flag | None = None) -> list[bytes]:
         """Runs a command to completion, with no time limit, and returns its lines of output."""
-        channel = request.open(self.client, node, self.client.timeout, stdin, is_stream=True)
+        channel = open_command(self.client, node, request, self.client.timeout, stdin)
         try:
             lines, step = [], math.inf if cancel is None else FLAG_SECONDS
             while channel.lines or not channel.ended:
@@ -306,7 +287,7 @@ class Call:
     def __init__(self, requests: Requests, request: Request, lost: type[Error],
                  lane: str | None) -> None:
         self._requests, self._client = requests, requests.client
-        self._request, self._lost, self._lane = request, lost, lane
+        self._request, self._lost, self._lane = request, lost, lane if request.frame else None
         self._deadline = time.monotonic() + self._client.timeout
         self._failover = Failover(self._client)
         self._alive: list[Attempt] = []
@@ -406,6 +387,13 @@ class Call:
         attempt.close()
         if isinstance(error, (Busy, ConditionFailed, NotFound)):
             self._client._hedge_debt = max(self._client._hedge_debt - 1, 0)
+        if isinstance(error, Incomplete):
+            # Repeat the request as a command. Its request id keeps it from being applied again.
+            self._lane, self._current, self._due, self._unknown = None, None, 0.0, error
+            self._deadline = time.monotonic() + self._client.timeout
+            return
+        if self._client._is_local:
+            self._lane = None  # A sidecar that refuses links may still serve short connections.
         self._record(attempt.node, error, is_latest=attempt is self._current)
 
     def _record(self, node: str, error: Error, is_latest: bool) -> None:

@@ -6,7 +6,7 @@ import bisect
 import itertools
 from typing import ItemsView, Iterator, KeysView, Mapping, ValuesView, cast
 
-from ._values import Entry
+from ._values import Entry, Text
 
 # A change copies one chunk and the list of all chunks. With this size, both take microseconds for
 # up to a million keys.
@@ -56,7 +56,8 @@ class SortedEntries(Mapping[bytes, Entry]):
     def _chunk_index(self, key: bytes) -> int:
         return bisect.bisect(self._bounds, key) - 1
 
-    def __getitem__(self, key: bytes) -> Entry:
+    def __getitem__(self, key: Text) -> Entry:
+        key = key.encode() if isinstance(key, str) else key
         entries = self._chunks[self._chunk_index(key)] if isinstance(key, bytes) else self._whole
         return entries[key]
 
@@ -84,7 +85,7 @@ class SortedEntries(Mapping[bytes, Entry]):
         return self._whole.copy()
 
     def keys(self) -> KeysView[bytes]:
-        return self._whole.keys()
+        return SortedKeys(self)
 
     def items(self) -> ItemsView[bytes, Entry]:
         return self._whole.items()
@@ -100,3 +101,12 @@ class SortedEntries(Mapping[bytes, Entry]):
 
     def __repr__(self) -> str:
         return repr(self._whole)
+
+
+class SortedKeys(KeysView[bytes]):
+    """Unlike the keys of a dict, these also contain the str form of each key."""
+
+    _mapping: SortedEntries
+
+    def __reversed__(self) -> Iterator[bytes]:
+        return reversed(self._mapping)

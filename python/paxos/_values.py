@@ -5,18 +5,15 @@ from __future__ import annotations
 import binascii
 import json
 import re
-from typing import Any, Dict, Iterator, List, NamedTuple, Optional, Union
+from typing import Any, Dict, Iterator, List, NamedTuple, Optional, Sequence, Union
 
-from ._errors import failure, python_hint
+from ._errors import failure
 
 Text = Union[str, bytes]
 Fields = Dict[str, Any]
 
 # How many lines are parsed at once. The objects of many more would not fit in the CPU's cache.
 PARSED_LINES_MAX = 256
-
-# The JSON fields of an entry whose key and value are text.
-TEXT_ENTRY = re.compile(rb'"key":"([^"]*)","value":"([^"]*)","revision":(\d+)')
 
 
 class HasLeaseId:
@@ -28,12 +25,46 @@ class HasLeaseId:
 LeaseOrId = Union[str, HasLeaseId]
 
 
-class Entry(NamedTuple):
-    """A key, its value, and the revision of its last change."""
-
+class EntryFields(NamedTuple):
     key: bytes
     value: bytes
     revision: int
+
+
+class Entry(EntryFields):
+    """A key, its value, and the revision of its last change.
+
+    Like `os.stat_result`, it has further attributes that are not part of the tuple. They are None
+    in an entry that was not read from the store.
+    """
+
+    _details: Sequence[Optional[int]] = (None, None, None)
+
+    @property
+    def create_revision(self) -> int | None:
+        """The revision at which the key was created."""
+        return self._details[0]
+
+    @property
+    def version(self) -> int | None:
+        """The number of writes since the key was created."""
+        return self._details[1]
+
+    @property
+    def lease(self) -> str | None:
+        """The id of the key's lease, or None if it has none."""
+        return None if self._details[2] is None else lease_text(self._details[2])
+
+
+class TxnResult(Dict[str, Any]):
+    """The response to a transaction. It is true only if all comparisons held."""
+
+    def __bool__(self) -> bool:
+        return bool(self.get("succeeded"))
+
+    def __repr__(self) -> str:
+        # Without this method, `pprint` would show a false dictionary as empty.
+        return repr(dict(self))
 
 
 class Event(NamedTuple):
@@ -102,32 +133,26 @@ class LockInfo(NamedTuple):
 def field(item: Fields, name: str) -> bytes | None:
     """Returns a key or value from a response. Data that is not UTF-8 arrives as `NAME_base64`."""
     if name in item:
-        text: str = item[name]
-        return text.encode()
+        return as_bytes(item[name])
     encoded = item.get(f"{name}_base64")
     return None if encoded is None else binascii.a2b_base64(encoded)
 
 
 def entry(item: Fields) -> Entry:
     """Converts an item of a response to an `Entry`."""
-    # Lists and views spend much of their time here, so this avoids calls of Python functions.
-    key = item["key"].encode() if "key" in item else field(item, "key") or b""
-    value = item["value"].encode() if "value" in item else field(item, "value") or b""
-    return tuple.__new__(Entry, (key, value, item["revision"]))
+    found = Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
+    lease = int(item["lease"], 16) if item.get("lease") else None
+    found._details = item.get("create_revision"), item.get("version"), lease
+    return found
 
 
-def plain_entries(text: bytes, separator: bytes) -> list[Entry] | None:
-    """Extracts the entries from a series of JSON items, in half the time that parsing them takes.
-
-    Returns None unless every item is an entry without escape sequences and without base64.
-    """
-    # Binary values usually come together, so a look at the beginning avoids most futile searches.
-    if b"\\" in text or b'_base64"' in text[:1000]:
-        return None
-    found = TEXT_ENTRY.findall(text)
-    if len(found) != text.count(separator) + 1:
-        return None
-    return [tuple.__new__(Entry, (key, value, int(revision))) for key, value, revision in found]
+def entries_of(items: Sequence[Sequence[Any]]) -> list[Entry]:
+    """Converts the items of a frame. Lists and views spend most of their time here."""
+    new = tuple.__new__  # This is faster than the constructor.
+    entries = [new(Entry, item[:3]) for item in items]
+    for one, item in zip(entries, items):
+        one._details = item[3:]
+    return entries
 
 
 def change(item: Fields) -> Change:
@@ -157,14 +182,17 @@ def parse_responses(lines: list[bytes]) -> Iterator[Fields]:
 def check_response(response: Fields) -> Fields:
     if "error" in response:
         error = response["error"]
-        hint = python_hint(error["hint"])
-        raise failure(error["code"], error["message"], hint, error.get("revision"),
+        raise failure(error["code"], error["message"], error["hint"], error.get("revision"),
                       reason=error.get("reason"))
     return response
 
 
 def lease_id(lease: LeaseOrId) -> str:
     return lease.id if isinstance(lease, HasLeaseId) else lease
+
+
+def lease_text(number: int) -> str:
+    return f"{number % (1 << 64):016x}"
 
 
 def single_comparisons(condition: Any) -> list[Any]:
@@ -206,14 +234,3 @@ def quoted(word: Text) -> bytes:
     Backslashes are escaped outside the quotes because of fish, and `!` because of csh.
     """
     return b"'%b'" % re.sub(rb"(['\\!])", rb"'\\\1'", as_bytes(word))
-
-
-def enclosed(word: Text) -> bytes:
-    """Wraps a word of a batch line in one pair of quotes, so that a node can detect truncation.
-
-    A shell would expand the result, so use `quoted` for a command.
-    """
-    data = word.encode() if isinstance(word, str) else word
-    if b"'" not in data:
-        return b"'%b'" % data
-    return b'"%b"' % data.replace(b"\\", b"\\\\").replace(b'"', b'\\"')

@@ -9,14 +9,16 @@ import contextlib
 import threading
 import time
 import types
-from typing import Mapping, NamedTuple
+from typing import Any, Iterable, Mapping, NamedTuple, Sequence
 
 from ._cluster import BaseClient
 from ._errors import Error, LocalError
 from ._process import FORK_LOCK, ProcessBound
-from ._requests import RECONNECT_SECONDS, Request, StreamFailover
+from ._requests import (DENIED_SECONDS, LOG, RECONNECT_SECONDS, RECONNECT_SECONDS_MAX,
+                        StreamFailover)
 from ._sorted import SortedEntries
-from ._values import Entry, Fields, Text, as_bytes, entry, plain_entries
+from ._streams import WatchPlan
+from ._values import Entry, Fields, Text, as_bytes, entry
 from ._waiting import BLOCKING, Waiters, Waiting, run_blocking, start_thread
 from ._watch import BaseWatch, Cursor
 
@@ -24,10 +26,11 @@ from ._watch import BaseWatch, Cursor
 class Snapshot(NamedTuple):
     """The entries of a view at one revision, in key order.
 
-    If `is_cut_off` is true, the view is disconnected and the entries may be stale.
+    The keys of `items` are bytes, and can also be looked up as str. If `is_cut_off` is true, the
+    view is disconnected and the entries may be stale.
     """
 
-    items: Mapping[bytes, Entry]
+    items: Mapping[Any, Entry]
     revision: int
     is_cut_off: bool
 
@@ -41,6 +44,10 @@ class ViewState:
     def __init__(self) -> None:
         self.revision: int | None = None
         self.is_cut_off = False
+        # The error that keeps the view from following the store, until it follows it again.
+        self.error: Exception | None = None
+        # Whether the entries are those of the parent process, as of the fork.
+        self.is_inherited = False
         self.waiters = Waiters()
         self._items = SortedEntries()
         self._snapshot: Snapshot | None = None
@@ -59,7 +66,8 @@ class ViewState:
             if changes or is_all or self.is_cut_off:
                 self._snapshot = None
                 self._items = SortedEntries.of(changes) if is_all else self._items.changed(changes)
-            self.revision, self.is_cut_off = revision, False
+            self.revision, self.error = revision, None
+            self.is_cut_off = self.is_inherited = False
         self.waiters.wake()
 
     def cut_off(self) -> None:
@@ -74,27 +82,24 @@ class ViewCursor(Cursor[None]):
 
     def __init__(self, prefix: bytes, state: ViewState) -> None:
         self._prefix, self._state = prefix, state
-        self.reached = state.revision  # None while a full load is in progress.
+        # None while a full load is in progress. A child loads again, because the states on the way
+        # from the fork to the present would look current.
+        self.reached = None if state.is_inherited else state.revision
         self._held: dict[bytes, Entry | None] = {}
         self._held_revision = 0
 
-    def request(self) -> Request:
+    def plan(self) -> WatchPlan:
         self._held = {}
-        start = "--initial" if self.reached is None else f"--from-revision={self.reached + 1}"
-        return Request("watch", [self._prefix], ["--prefix", "--progress", start])
+        start = None if self.reached is None else self.reached + 1
+        return WatchPlan(self._prefix, True, start, start is None, False)
 
     def disconnected(self) -> None:
         self._held = {}
         self._state.cut_off()
 
-    def advance_at_once(self, lines: list[bytes]) -> bool:
-        if self.reached is not None:
-            return False
-        entries = plain_entries(b"\n".join(lines), b"\n")
-        if not entries:
-            return False
-        self._held.update({item.key: item for item in entries})
-        return True
+    def listed(self, entries: Sequence[Entry]) -> Iterable[Fields]:
+        self._held.update({item[0]: item for item in entries})
+        return ()
 
     def advance(self, line: Fields) -> None:
         revision = line["revision"]
@@ -131,10 +136,11 @@ class BaseView(ProcessBound):
     def __init__(self, client: BaseClient, prefix: Text) -> None:
         client._first_node()
         self._client, self._prefix, self._state = client, as_bytes(prefix), ViewState()
-        self._error: Exception | None = None
+        # Until when reads in a forked child wait for the view to load again.
+        self._reload_deadline = 0.0
         self._cursor: ViewCursor | None = None
         self._watch: BaseWatch[None] | None = None
-        self._ended = False
+        self._ended = self._has_failed = False
         self._bind()
         self._start()
 
@@ -144,9 +150,18 @@ class BaseView(ProcessBound):
         return self._ended or self._client._closed
 
     def snapshot(self) -> Snapshot | None:
-        """Returns the latest state without waiting, or None before the initial load finishes."""
+        """Returns the latest state, or None before the initial load finishes.
+
+        Raises the view's error if the view has failed for good, or has not been able to load. It
+        waits only for the first state in a forked child, for at most the client's timeout.
+        """
         self._start()
-        return self._state.snapshot()
+        state = self._state
+        if state.is_inherited:
+            run_blocking(self._reloaded(BLOCKING, None))
+        if (error := state.error) and (self._has_failed or state.revision is None):
+            raise error.with_traceback(None)
+        return state.snapshot()
 
     def is_loaded(self) -> bool:
         """Returns whether the initial load has finished, even if it found no keys."""
@@ -167,20 +182,37 @@ class BaseView(ProcessBound):
 
     async def _changed(self, waiting: Waiting, reader: ViewReader,
                        timeout: float | None) -> Snapshot | None:
-        is_new = await self._state.waiters.until(
-            waiting, lambda: self.closed or self.snapshot() is not reader.given, timeout)
-        if self._error:
-            raise self._error
+        def is_due() -> bool:
+            self._start()
+            return self.closed or bool(state.error) or state.snapshot() is not reader.given
+
+        state, started = self._state, time.monotonic()
+        self._start()
+        if state.is_inherited and not await self._reloaded(waiting, timeout):
+            return None
+        left = None if timeout is None else started + timeout - time.monotonic()
+        is_new = await state.waiters.until(waiting, is_due, left)
+        if error := state.error:
+            raise error.with_traceback(None)
         if self.closed or not is_new:
             return None
-        given = reader.given = self.snapshot()
+        given = reader.given = state.snapshot()
         return given
+
+    async def _reloaded(self, waiting: Waiting, timeout: float | None) -> bool:
+        """Waits until a forked child may read. Returns False if `timeout` seconds pass first."""
+        state, left = self._state, self._reload_deadline - time.monotonic()
+        has_ended = await state.waiters.until(
+            waiting, lambda: not state.is_inherited or self.closed or bool(state.error),
+            left if timeout is None else min(left, timeout))
+        return has_ended or timeout is None or timeout >= left
 
     def _after_fork(self) -> None:
         if self._watch:
             self._watch._cancelled = True  # Green threads survive a fork, so stop the watch.
         self._cursor = self._watch = None
         self._state.waiters = Waiters()
+        self._state.is_inherited = self._state.revision is not None
         self._state.cut_off()
 
     def _at_exit(self) -> None:
@@ -193,6 +225,7 @@ class BaseView(ProcessBound):
         with FORK_LOCK:
             if self._cursor:
                 return
+            self._reload_deadline = time.monotonic() + self._client.timeout
             self._cursor = ViewCursor(self._prefix, self._state)
         try:
             start_thread("view", self._keep, self._cursor)
@@ -201,19 +234,30 @@ class BaseView(ProcessBound):
             raise
 
     def _keep(self, cursor: ViewCursor) -> None:
-        failover = StreamFailover(self._client)
+        failover, logged = StreamFailover(self._client), None
         while not self.closed and cursor is self._cursor:
             try:
                 self._follow(cursor, failover)
             except Exception as error:
                 if self.closed or cursor is not self._cursor:
                     break
-                if isinstance(error, Error) and error.code in ("compacted", "future_revision"):
+                code = error.code if isinstance(error, Error) else None
+                pause: float = DENIED_SECONDS if code == "denied" else RECONNECT_SECONDS_MAX
+                if code in ("compacted", "future_revision"):
                     cursor.reached = cursor.cluster_id = None
-                elif not (isinstance(error, LocalError) and self.is_loaded()):
-                    self._error, self._ended = error, True
+                    pause = RECONNECT_SECONDS
+                else:
+                    is_final = code in (None, "usage", "too_large")
+                    if is_final or logged != code or not self._state.is_cut_off:
+                        LOG.warning("the view of %r %s: %s", self._prefix,
+                                    "has ended" if is_final else "is cut off, and retries", error)
+                    logged = code
+                    if not (isinstance(error, LocalError) and self._state.revision is not None):
+                        self._state.error = error
+                    if is_final:
+                        self._ended = self._has_failed = True
                 cursor.disconnected()
-                time.sleep(RECONNECT_SECONDS)
+                run_blocking(self._state.waiters.until(BLOCKING, lambda: self.closed, pause))
         if self.closed:
             self._state.cut_off()
 

@@ -59,6 +59,9 @@ class Waiting:
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
+    async def let_others_run(self) -> None:
+        pass
+
     async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
         wait_until_ready(stream, seconds, to_write)
 

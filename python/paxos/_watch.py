@@ -3,22 +3,27 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import math
 import threading
 import time
-from typing import Generic, Iterator, Optional
+from typing import Generic, Iterable, Iterator, Optional, Sequence
 
-from ._channel import Channel
 from ._cluster import BaseClient
-from ._errors import Closed, Compacted, Error, NoQuorum, cluster_replaced
+from ._errors import CertificateLapsed, Closed, Compacted, Error, NoQuorum, cluster_replaced
+from ._messages import Request
 from ._probe import PROBE_POLL_SECONDS
 from ._process import ProcessBound
-from ._requests import RETRIED, Request, Requests, StreamFailover
-from ._values import Entry, Event, Fields, Text, field, parse_response, parse_responses
+from ._requests import RETRIED, Requests, StreamFailover, open_command
+from ._streams import CommandStream, PollStream, WatchPlan
+from ._values import Entry, Event, Fields, Text, field
 from ._waiting import T, Waiting
 
 # A watch with progress messages reconnects after this much silence. A node sends one every 10 s.
 SILENCE_SECONDS_MAX = 14
+
+# The errors after which a watch may resume.
+RESUMED = (*RETRIED, CertificateLapsed)
 
 
 class Cursor(Generic[T]):
@@ -29,22 +34,24 @@ class Cursor(Generic[T]):
     # The cluster that the position belongs to, once a node has reported its ID.
     cluster_id: str | None = None
 
-    def check_cluster(self, line: Fields, oldest: int | None = None) -> None:
-        """Raises `Compacted` if `line` is from another cluster than the earlier lines."""
-        if reported := line.get("cluster_id"):
+    def check_cluster(self, reported: str | None, oldest: int | None = None) -> None:
+        """Raises `Compacted` if a response is from another cluster than the earlier ones."""
+        if reported:
             if self.cluster_id not in (None, reported):
                 raise cluster_replaced(oldest) from None
             self.cluster_id = reported
 
-    def request(self) -> Request:
+    def plan(self) -> WatchPlan | Request:
+        """Returns how to resume. A request is a command that streams its output."""
         raise NotImplementedError
 
     def disconnected(self) -> None:
         """Called after the connection has failed, before reconnecting."""
 
-    def advance_at_once(self, lines: list[bytes]) -> bool:
-        """Processes unparsed lines, if there is a faster way than `advance`. Returns True if so."""
-        return False
+    def listed(self, entries: Sequence[Entry]) -> Iterable[Fields]:
+        """Takes entries of the initial listing, and returns the lines that `advance` must see."""
+        return ({"type": "put", "key": key, "value": value, "revision": revision}
+                for key, value, revision in entries)
 
     def advance(self, line: Fields) -> tuple[T] | None:
         """Processes a response line. Returns its item in a 1-tuple, or None if nothing is new."""
@@ -54,14 +61,13 @@ class Cursor(Generic[T]):
 class EventCursor(Cursor[Event]):
     def __init__(self, key: Text, prefix: bool, start: int, initial: bool, previous: bool) -> None:
         self._key, self._start, self._initial = key, start, initial
-        self._flags = ["--progress", *["--prefix"] * prefix, *["--prev"] * previous]
+        self._prefix, self._previous = prefix, previous
         # The keys already delivered from the initial listing or from revision `_start`. They are
         # skipped if the node sends them again after a reconnect.
         self._given: set[bytes] = set()
 
-    def request(self) -> Request:
-        more = [f"--from-revision={self._start}", *["--initial"] * self._initial]
-        return Request("watch", [self._key], [*self._flags, *more])
+    def plan(self) -> WatchPlan:
+        return WatchPlan(self._key, self._prefix, self._start, self._initial, self._previous)
 
     def advance(self, line: Fields) -> tuple[Event] | None:
         revision = line["revision"]
@@ -87,7 +93,7 @@ class LeaderCursor(Cursor[Optional[Entry]]):
         self._name, self.gives_none = name, vacancies
         self._last: tuple[Entry | None] | None = None
 
-    def request(self) -> Request:
+    def plan(self) -> Request:
         return Request("elect", [self._name], ["--observe", *["--vacancies"] * self.gives_none])
 
     def advance(self, line: Fields) -> tuple[Entry | None] | None:
@@ -105,7 +111,7 @@ class BaseWatch(ProcessBound, Generic[T]):
         self._client, self._cursor = client, cursor
         self._failover = failover or StreamFailover(client)
         self._has_started = False
-        self._channel: Channel | None = None
+        self._channel: CommandStream | PollStream | None = None
         # The lines from the channel that have been parsed, but that the cursor has not seen yet.
         self._parsed: Iterator[Fields] = iter(())
         self._reading = threading.Lock()
@@ -150,7 +156,14 @@ class BaseWatch(ProcessBound, Generic[T]):
 
     def _connect(self, node: str) -> None:
         client = self._client
-        self._channel = self._cursor.request().open(client, node, client.timeout, is_stream=True)
+        plan = self._cursor.plan()
+        if isinstance(plan, WatchPlan):
+            with client._mutex:
+                if (keys := plan.key_range()) and (link := client._watch_link(node)):
+                    self._channel = PollStream(link, plan, keys, max(client.timeout, 0.1))
+        if not self._channel:
+            request = plan.request() if isinstance(plan, WatchPlan) else plan
+            self._channel = CommandStream(open_command(client, node, request, client.timeout))
         if self._cursor.has_progress:
             start_seconds = client.timeout + client._seconds_to_connect(node)
             self._silence_max = SILENCE_SECONDS_MAX + start_seconds
@@ -201,31 +214,23 @@ class BaseWatch(ProcessBound, Generic[T]):
             if not channel:
                 self._connect(node)
                 return None
-            for fields in self._parsed:
-                if "cluster_id" in fields:
-                    self._cursor.check_cluster(fields)
-                if found := self._cursor.advance(fields):
-                    return found
+            if found := self._next_parsed():
+                return found
             until = min(deadline, channel.heard + self._silence_max)
-            line = await channel.next_line(waiting, until)
-            if line is not None:
-                fields = parse_response(line)
-                self._cursor.check_cluster(fields)
+            if page := await channel.read(waiting, until):
+                self._cursor.check_cluster(page.cluster_id)
                 self._failover.served()
                 self._has_started = True
                 if self._cursor.has_progress:
                     self._silence_max = SILENCE_SECONDS_MAX
-                found = self._cursor.advance(fields)
-                lines = channel.received_lines()
-                if lines and not self._cursor.advance_at_once(lines):
-                    self._parsed = parse_responses(lines)
-                return found
-            if channel.ended and not self.closed:
-                await channel.succeeded(waiting)
-                raise channel.failure(NoQuorum)
+                self._parsed = itertools.chain(self._cursor.listed(page.entries), page.lines)
+                return self._next_parsed()
             if time.monotonic() >= channel.heard + self._silence_max:
+                channel.abandon()
                 raise NoQuorum(f"{node} has sent nothing for {self._silence_max:.0f} s")
-        except RETRIED as error:
+        except RESUMED as error:
+            if self.closed:
+                return None
             if channel and not self._cursor.has_progress:
                 self._failover.lasted(channel.started)
             self._hang_up()
@@ -235,6 +240,14 @@ class BaseWatch(ProcessBound, Generic[T]):
         except Error as error:
             await self._check_replacement(waiting, error)
             raise
+        return None
+
+    def _next_parsed(self) -> tuple[T] | None:
+        for fields in self._parsed:
+            if "cluster_id" in fields:
+                self._cursor.check_cluster(fields["cluster_id"])
+            if found := self._cursor.advance(fields):
+                return found
         return None
 
     async def _check_replacement(self, waiting: Waiting, error: Error) -> None:
@@ -247,5 +260,5 @@ class BaseWatch(ProcessBound, Generic[T]):
             self._hang_up()
             with contextlib.suppress(Error):
                 requests = Requests(self._client, waiting)
-                status = await requests.call(Request("status", []), lane=None)
-            self._cursor.check_cluster(status, error.revision)
+                status = await requests.call(Request("status", []))
+            self._cursor.check_cluster(status.get("cluster_id"), error.revision)

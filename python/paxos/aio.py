@@ -17,8 +17,10 @@ from typing import (Any, AsyncContextManager, AsyncIterator, Callable, Coroutine
 from ._calls import Calls
 from ._cluster import BaseClient
 from ._lease import BaseLease, acquire_lock, close_client
+from ._messages import (cas_request, compact_request, delete_prefix_request, delete_request,
+                        expiring_put_request, put_request)
 from ._register import BaseRegistration
-from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text
+from ._values import Entry, Event, Fields, History, LeaseOrId, LockInfo, Text, TxnResult
 from ._view import BaseView, Snapshot, ViewReader
 from ._waiting import Flag, T, Waiting, Wakeup, wait_until_ready
 from ._watch import BaseWatch, EventCursor, LeaderCursor
@@ -85,6 +87,9 @@ class _LoopWaiting(Waiting):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
+    async def let_others_run(self) -> None:
+        await asyncio.sleep(0)
+
     async def ready(self, stream: socket.socket, seconds: float, to_write: bool = False) -> None:
         # In a busy loop, the socket is often ready after the other tasks have run. Checking that is
         # much cheaper than registering the socket with the loop.
@@ -139,17 +144,23 @@ class Client(BaseClient):
     def _calls(self) -> Calls:
         return Calls(self, _IN_LOOP)
 
-    async def get(self, key: Text) -> Entry:
-        """Reads a key. Raises `NotFound` if it does not exist."""
-        return await self._calls.get(key)
+    @overload
+    async def get(self, key: Text) -> Entry: ...
+
+    @overload
+    async def get(self, key: Text, default: T) -> Entry | T: ...
+
+    async def get(self, key: Text, default: Any = ...) -> Any:
+        """Reads a key. If it is missing, returns `default`, or raises `NotFound` without one."""
+        return await self._calls.get(key, default)
 
     async def get_at(self, key: Text, revision: int) -> Entry:
         """Reads a key as it was at a revision."""
-        return await self._calls.get(key, f"--revision={revision}")
+        return await self._calls.get_at(key, revision)
 
-    async def list(self, prefix: Text = "") -> List[Entry]:
-        """Returns all entries whose keys start with `prefix`, in key order and at one revision."""
-        return await self._calls.list(prefix)
+    async def list(self, prefix: Text = "", limit: int | None = None) -> List[Entry]:
+        """Returns the entries under `prefix`, at most `limit`, in key order and at one revision."""
+        return await self._calls.list(prefix, limit)
 
     async def count(self, prefix: Text = "") -> int:
         """Returns the number of keys that start with `prefix`."""
@@ -157,7 +168,7 @@ class Client(BaseClient):
 
     async def put(self, key: Text, value: Text, request_id: str | None = None) -> int:
         """Writes a key unconditionally, and returns the revision of the write."""
-        return await self._calls.put(key, value, request_id)
+        return await self._calls.change(put_request(key, value), request_id)
 
     async def cas(self, key: Text, revision: int, value: Text,
                   request_id: str | None = None) -> int:
@@ -165,33 +176,38 @@ class Client(BaseClient):
 
         Pass 0 to require that the key does not exist. Raises `ConditionFailed` on a mismatch.
         """
-        return await self._calls.cas(key, revision, value, request_id)
+        return await self._calls.change(cas_request(key, revision, value), request_id)
 
     async def put_with(self, key: Text, value: Text, lease: LeaseOrId | None = None,
                        ttl: float | None = None, request_id: str | None = None) -> int:
         """Writes a key that expires with `lease` or after `ttl` seconds. Returns the revision."""
-        return await self._calls.put_with(key, value, lease, ttl, request_id)
+        request = expiring_put_request(key, value, lease, ttl)
+        return await self._calls.change(request, request_id)
 
     async def delete(self, key: Text, request_id: str | None = None) -> int:
         """Deletes a key and returns the new revision. Raises `NotFound` if the key is missing."""
-        return await self._calls.delete(key, request_id)
+        return await self._calls.change(delete_request(key), request_id)
 
     async def delete_prefix(self, prefix: Text, request_id: str | None = None) -> int:
         """Atomically deletes all keys that start with `prefix`, and returns the revision."""
-        return await self._calls.delete(prefix, request_id, "--prefix")
+        return await self._calls.change(delete_prefix_request(prefix), request_id)
 
     async def compact(self, revision: int) -> None:
         """Discards the change history before `revision`."""
-        await self._calls.compact(revision)
+        await self._calls.write(compact_request(revision), None)
 
     async def txn(self, compares: Sequence[Fields] = (), then: Sequence[Fields] = (),
-                  otherwise: Sequence[Fields] = (), request_id: str | None = None) -> Fields:
+                  otherwise: Sequence[Fields] = (), request_id: str | None = None) -> TxnResult:
         """Atomically runs `then` if all `compares` hold, and `otherwise` if they do not.
 
-        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict, in which
-        "succeeded" is true if all comparisons held.
+        Build the arguments with `Compare` and `Op`. Returns the JSON response as a dict. The dict,
+        like its field "succeeded", is true only if all comparisons held.
         """
         return await self._calls.txn(compares, then, otherwise, request_id)
+
+    async def status(self) -> Fields:
+        """Returns the cluster's status as one node sees it, like `paxos status -o json`."""
+        return await self._calls.status()
 
     async def export(self, prefix: Text = "") -> bytes:
         """Returns the keys and values under `prefix` as JSON Lines, all read at one revision."""

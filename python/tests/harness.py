@@ -62,10 +62,10 @@ class Cluster(LocalCluster):
                 self.signal(node, signal.SIGCONT)
 
     @contextlib.contextmanager
-    def sidecar(self, path: Path) -> Iterator[Path]:
+    def sidecar(self, path: Path, *flags: str) -> Iterator[Path]:
         paxos = str(self.programs.paxos)
         command = [paxos, "sidecar", "--ssh-config", str(self.config), "--socket", str(path),
-                   "--api-socket", f"{path}.http"]
+                   "--api-socket", f"{path}.http", *flags]
         ready = [paxos, "--socket", str(path), "health", "--ready"]
         with subprocess.Popen(command, env=self.env, stderr=subprocess.DEVNULL) as process:
             try:

@@ -3,25 +3,18 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import json
 import random
 import socket
-import time
-import tracemalloc
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
-from harness import PATIENCE, Cluster, until
+from harness import PATIENCE, Cluster
 
 import paxos
 from paxos import aio
-from paxos._attempt import Attempt, CommandAttempt
-from paxos._channel import Channel
-from paxos._link import BATCH_LINE_MAX, Link, LinkAttempt
-from paxos._listing import Listing
-from paxos._values import entry, parse_responses, plain_entries
-from paxos._waiting import BLOCKING, run_blocking
+from paxos._requests import Requests
+from paxos._values import parse_responses
 
 # More keys than one read from a connection returns, and than one chunk of a view holds.
 KEYS = 1500
@@ -54,7 +47,7 @@ def test_an_error_is_raised_after_the_lines_before_it() -> None:
 
 
 def put_plain_keys(client: paxos.Client, prefix: str) -> list[tuple[bytes, bytes]]:
-    """Writes keys whose JSON has no escape sequences, and returns them with their values."""
+    """Writes keys with text values, and returns them with their values."""
     items = [(f"{prefix}/{number:04}".encode(), "é},{".encode() * (number % 100))
              for number in range(KEYS)]
     for start in range(0, KEYS, 100):
@@ -73,46 +66,31 @@ def test_many_plain_keys_arrive_whole(either: paxos.Client, key: str) -> None:
             assert list(next(view).items.values()) == entries
 
 
-@pytest.mark.parametrize("odd", [{}, {"value": 'a"},{"key":"b'}, {"value": "\\"},
-                                 {"value_base64": "/w=="}, {"value": "x" * 200_000}])
-@pytest.mark.parametrize("step", [1, 7, 1000, 1 << 20])
-def test_a_list_may_arrive_in_chunks_of_any_size(odd: dict[str, str], step: int) -> None:
-    items: list[paxos.Fields] = [{"key": f"{number}}},{{", "value": "},{", "revision": number}
-                                 for number in range(20)]
-    if odd:
-        items[10] = {"key": "odd", **odd, "revision": 10}
-    items[15] = {"key_base64": "/w==", "value": "", "revision": 15, "lease": "1"}
-    response = {"id": "1", "ok": True, "revision": 20, "items": items, "more": False}
-    line = json.dumps(response, separators=(",", ":")).encode()
-    step = max(step, len(line) // 5000)
-    listing, partial = Listing(), bytearray()
-    for start in range(0, len(line), step):
-        partial += line[start:start + step]
-        listing.take(partial)
-    assert listing.complete(bytes(partial)) == {**response, "items": [*map(entry, items)]}
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_the_pages_of_a_list_have_one_revision(
+        either: paxos.Client, client: paxos.Client, key: str, is_compacted: bool,
+        monkeypatch: pytest.MonkeyPatch) -> None:
+    names = [f"{key}/{number}".encode() for number in range(7)]
+    either.txn(then=[paxos.Op.put(name, "old") for name in names])
+    call, pending = Requests.call, [True]
 
+    async def write_between_pages(self: Requests, *arguments: Any, **named: Any) -> Any:
+        response = await call(self, *arguments, **named)
+        if pending and pending.pop():
+            revision = client.txn(then=[paxos.Op.put(name, "new") for name in names])["revision"]
+            if is_compacted:
+                client.compact(revision)
+        return response
 
-def test_only_plain_entries_bypass_the_json_parser() -> None:
-    plain = b'{"type":"put","key":"k","value":"v","revision":12,"version":1}'
-    assert plain_entries(plain + b"\n" + plain, b"\n") == [paxos.Entry(b"k", b"v", 12)] * 2
-    assert plain_entries(plain + b'\n{"type":"progress","revision":12}', b"\n") is None
-    assert plain_entries(plain.replace(b'"v"', b'"\\n"'), b"\n") is None
-    binary = plain.replace(b'"value"', b'"value_base64"')
-    assert plain_entries(b"\n".join([plain] * 100 + [binary]), b"\n") is None
-
-
-def test_parsing_a_list_does_not_count_towards_the_timeout(
-        either: paxos.Client, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    put_plain_keys(either, key)
-
-    def slow(text: bytes, separator: bytes) -> None:
-        time.sleep(len(text) / 200_000)  # More than two seconds in total.
-
-    monkeypatch.setattr("paxos._listing.plain_entries", slow)
-    monkeypatch.setattr("paxos._channel.Channel.has_output", lambda _: False)
-    monkeypatch.setattr("paxos._channel.READ_BYTES", 10_000)
-    either.timeout = 1
-    assert len(either.list(key)) == KEYS
+    monkeypatch.setattr("paxos._calls.PAGE_KEYS", 2)
+    monkeypatch.setattr("paxos._streams.PAGE_KEYS", 2)
+    monkeypatch.setattr(Requests, "call", write_between_pages)
+    value = b"new" if is_compacted else b"old"
+    assert [item[:2] for item in either.list(key)] == [(name, value) for name in names]
+    for limit in range(1, 9):
+        assert [item.key for item in either.list(key, limit=limit)] == names[:limit]
+    with either.view(key) as view, either.watch(key, prefix=True, initial=True) as events:
+        assert list(next(view).items) == [next(events).key for _ in names] == names
 
 
 def test_concurrent_lists_and_gets_get_their_own_results(either: paxos.Client, key: str) -> None:
@@ -160,15 +138,13 @@ def test_a_large_value_needs_no_new_login(
     client.delete(key)
 
 
-@pytest.mark.parametrize("key_quotes", [0, 400])
-def test_a_value_that_is_too_long_when_quoted_is_written(
-        client: paxos.Client, key: str, key_quotes: int) -> None:
-    name = key.encode() + b"\0'" + b'"' * key_quotes
-    for quotes in (1_100_000, BATCH_LINE_MAX // 2 - 20, BATCH_LINE_MAX // 2 - 400):
-        value = b"'" + b'"' * quotes
-        revision = client.put(name, value)
-        assert client.get(name) == (name, value, revision)
-    client.delete(name)
+def test_a_value_far_above_the_limit_does_not_close_the_link(client: paxos.Client) -> None:
+    client.count("none")
+    links = dict(client._links)
+    with pytest.raises(paxos.Error) as caught:
+        client.put("k", b"x" * (17 << 20))
+    assert caught.value.code == "too_large"
+    assert client.count("none") == 0 and client._links == links
 
 
 @pytest.mark.parametrize(("name", "start"), [("k", b"\r"), ("k\rk", b"")])
@@ -184,53 +160,6 @@ def test_a_value_above_the_limit_gets_no_hint_about_line_endings(
 def test_a_bytearray_is_stored_like_bytes(either: paxos.Client, key: str, value: bytes) -> None:
     either.put(key, bytearray(value))  # type: ignore[arg-type]
     assert either.get(key).value == value
-
-
-def list_response(values: list[str]) -> bytes:
-    items = [{"key": "k", "value": value, "revision": 1} for value in values]
-    response = {"id": "1", "ok": True, "revision": 1, "items": items, "more": False}
-    return json.dumps(response, separators=(",", ":")).encode()
-
-
-@pytest.mark.parametrize("last", ["", "x" * 100_000], ids=["short", "long"])
-@pytest.mark.parametrize("start", ["", '"'])
-def test_a_list_that_arrives_unparsed_is_not_copied(start: str, last: str) -> None:
-    values = [start + "x" * 10_000] * 500 + [last]
-    line = list_response(values)
-    tracemalloc.start()
-    try:
-        entries = Listing().complete(line)["items"]
-        _, peak = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert [item.value.decode() for item in entries] == values
-    assert peak < 1.5 * len(line)
-
-
-@pytest.mark.parametrize("is_on_link", [False, True])
-def test_parsing_a_list_does_not_count_as_silence(
-        is_on_link: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    def slow(text: bytes, separator: bytes) -> None:
-        time.sleep(len(text) / 2_000_000)  # One second in total.
-
-    monkeypatch.setattr("paxos._listing.plain_entries", slow)
-    line = list_response(["x" * 1000] * 2000)
-    channel = Channel("n1")
-    channel.stream, node = socket.socketpair()
-    channel.stream.setblocking(False)
-    channel.partial += line[:-100]
-    attempt: Attempt
-    if is_on_link:
-        attempt = LinkAttempt(Link(channel), b"list", PATIENCE, paxos.NoQuorum, True)
-        run_blocking(attempt.wait(BLOCKING, 0))  # This registers the caller with the link.
-    else:
-        attempt = CommandAttempt(channel, PATIENCE, paxos.NoQuorum, True, None)
-    with node, contextlib.closing(attempt):
-        node.sendall(line[-100:-50])
-        while len(channel.partial) > 2000:
-            assert run_blocking(attempt.wait(BLOCKING, 0.05)) is None
-            assert attempt.is_delayed_by_link()
-        until(lambda: not attempt.is_delayed_by_link())
 
 
 def test_a_ready_socket_lets_other_tasks_run() -> None:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import pickle
+import pprint
 import socket
 import subprocess
 import sys
@@ -13,7 +16,7 @@ from harness import ROOT, Cluster, ssh_children, until
 
 import paxos
 from paxos import Client, Compare, Op
-from paxos._requests import Request
+from paxos._messages import put_request
 
 VALUES = [b"", b"-", b"--json", b"it's", b"'\"\\ $x `y`", b"a\nb\n", b"\r", b" a ", b"\0",
           b"\xef\xbb\xbf", bytes(range(256)), b"'\"" * 300_000]
@@ -119,22 +122,56 @@ def test_threads_share_one_ssh(client: Client, key: str) -> None:
         assert len(set().union(*pool.map(work, range(40))) - before) == 1
 
 
-def test_no_part_of_a_line_writes(cluster: Cluster, client: Client, key: str) -> None:
-    client.put(f"{key}'kept", "v")
-    requests = [Request("put", [f"{key}'a"], ["--request-id=r"], b"x' \"y\\\" z"),
-                Request("put", [key], data=b"x y"),
-                Request("delete", [f"{key}'k"], ["--prefix"])]
-    lines = [request.line(5) or b"" for request in requests]
-    command = ["ssh", "-F", str(cluster.config), "n1", "paxos batch --raw"]
+def test_no_part_of_a_frame_writes(cluster: Cluster, client: Client, key: str) -> None:
+    frame = put_request(key, "value").frame
+    assert frame
+    packed = frame.pack(1, 20, "r" + key)
 
-    def status(part: bytes) -> int:
-        return subprocess.run(command, input=part, capture_output=True, check=False).returncode
+    def send(part: bytes) -> None:
+        command = ["ssh", "-F", str(cluster.config), "-s", "n1", "paxos-rpc-2"]
+        subprocess.run(command, input=part, capture_output=True, check=False)
 
-    # Each part needs a batch of its own, because an open quote would continue on the next line.
     with ThreadPoolExecutor(4) as pool:
-        parts = [line[:end] for line in lines for end in range(1, len(line))]
-        assert set(pool.map(status, parts)) <= {0, 64}
-    assert [entry.key for entry in client.list(key)] == [f"{key}'kept".encode()]
+        list(pool.map(send, [packed[:end] for end in range(1, len(packed))]))
+    assert client.count(key) == 0
+    send(packed)
+    assert client.count(key) == 1
+
+
+def test_get_has_a_default(either: Client, key: str) -> None:
+    assert either.get(key, None) is None and either.get(key, default=7) == 7
+    either.put(key, "v")
+    assert either.get(key, None) == either.get(key)
+    with pytest.raises(paxos.Error):
+        either.get("", None)
+
+
+def test_entries_have_their_metadata(either: Client, key: str) -> None:
+    with either.lease(60) as lease, either.view(key) as followed:
+        next(followed)
+        created = either.put(key, "1")
+        revision = either.put_with(key, "2", lease)
+        item = either.txn(then=[Op.get(key)])["results"][0]["items"][0]
+        with either.view(key) as loaded:
+            changed = next(it for it in followed if it.revision >= revision)
+            entries = [either.get(key), *either.list(key), paxos.entry(item),
+                       next(loaded).items[key], changed.items[key]]
+    for one in [*entries, pickle.loads(pickle.dumps(entries[0]))]:
+        assert one == (key.encode(), b"2", revision)
+        assert (one.create_revision, one.version, one.lease) == (created, 2, lease.id)
+    assert either.get_at(key, created).lease is None
+
+
+def test_a_failed_transaction_is_false(either: Client, key: str) -> None:
+    assert either.txn([Compare.absent(key)])
+    failed = either.txn([Compare.exists(key)])
+    assert not failed and isinstance(failed, dict) and failed["succeeded"] is False
+    assert json.loads(json.dumps(failed)) == failed and "revision" in pprint.pformat(failed)
+
+
+def test_status(either: Client, cluster: Cluster) -> None:
+    status = either.status()
+    assert status["cluster"] == "test" and len(status["members"]) == len(cluster.nodes)
 
 
 def test_close_ends_everything(cluster: Cluster, client: Client, key: str) -> None:

@@ -14,31 +14,38 @@ import pytest
 import paxos
 from paxos import _cluster, _watch
 
+CASES = (Path(__file__).parents[2] / "tests/library/client/failover_cases.txt").read_text()
+
 FAKE_SSH = r'''
-import json, os, sys, time
-node, command = sys.argv[-2:]
-def respond(**fields):
-    print(json.dumps(fields, separators=(",", ":")), flush=True)
-def refuse(code, **fields):
-    respond(**fields, ok=False, error={"code": code, "message": "refused", "hint": "none"})
-print(flush=True)  # The login has succeeded.
-if " watch " in command:
-    if node == "busy":
-        refuse("busy")
-    else:
-        respond(type="progress", revision=1, cluster_id="a")
-    if node == "well":
-        respond(type="put", key="key", value=os.environ["PAXOS_FAILOVER"], revision=2)
-    time.sleep(0 if node in ("busy", "breaks") else 60)
-for line in sys.stdin if " batch " in command else []:
-    name, verb = line[1:].split()[:2]
-    if verb == "version" or node == "well":
-        respond(id=name, ok=True, revision=1)
-    elif node.startswith("slow"):
-        time.sleep(1.5)
-        respond(id=name, ok=True, revision=1)
+import struct, sys, time, msgpack
+node = sys.argv[-2].rstrip("0123456789")
+def send(kind, body):
+    sys.stdout.buffer.write(struct.pack(">IBB", len(body) + 2, 1, kind) + body)
+    sys.stdout.buffer.flush()
+def respond(kind, *fields):
+    send(4, bytes([1, kind]) + msgpack.packb([frame_id, *fields]))
+print("\nThe login has succeeded, and a shell prints this.", flush=True)
+send(1, b"\0\x08")
+polls = 0
+while header := sys.stdin.buffer.read(4):
+    frame_id, *_, request = msgpack.unpackb(sys.stdin.buffer.read(*struct.unpack(">I", header))[4:])
+    if isinstance(request, dict) and "Txn" in request:
+        respond(5, {"Txn": [True, 1, []]})
+    elif isinstance(request, dict) and node != "busy":
+        polls += 1
+        if polls == 1:
+            respond(6, 2, 0, [])
+        elif node == "well" and polls == 2:
+            respond(6, 3, 0, [[b"key", 2, "", [b"1", 2, 2, 1, None], None]])
+        elif node == "breaks":
+            break
+    elif node in ("well", "slow"):
+        time.sleep(1.5 if node == "slow" else 0)
+        respond(1, 1)
+    elif node == "breaks":
+        break
     elif node != "hung":
-        refuse(node, id=name)
+        respond(7, node, "refused", "none", None)
 '''
 
 Connect = Callable[..., paxos.Client]
@@ -46,7 +53,7 @@ Connect = Callable[..., paxos.Client]
 
 @pytest.fixture
 def connect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Connect:
-    (tmp_path / "ssh").write_text(f"#!{sys.executable} -S{FAKE_SSH}")
+    (tmp_path / "ssh").write_text(f"#!{sys.executable}{FAKE_SSH}")
     (tmp_path / "ssh").chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr(_cluster.BaseClient, "_seconds_per_node", lambda _: 0.7)
@@ -57,22 +64,21 @@ def connect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Connect:
     return to
 
 
-@pytest.mark.parametrize("other", ["slow2", "hung", "busy", "no_quorum", "denied", "no_space"])
-def test_a_late_response_counts(connect: Connect, other: str) -> None:
-    with connect("slow", other) as client:
-        assert client.put("key", "value") == 1
+@pytest.mark.parametrize("case", [it for it in CASES.splitlines() if it[:1].isalpha()])
+def test_the_cases_that_both_clients_share(connect: Connect, case: str) -> None:
+    *nodes, expected = case.split()
+    names = [f"{node}{number}" for number, node in enumerate(nodes)]
+    with connect(*names, timeout=20 if expected == "ok" else 2) as client:
+        try:
+            assert (client.put("key", "value"), expected) == (1, "ok")
+        except paxos.Error as error:
+            assert error.code == expected
 
 
 def test_a_hung_node_is_left(connect: Connect) -> None:
     with connect("hung", "well") as client:
         assert client.put("key", "value") == 1
         assert client.nodes[0] == "well"
-
-
-@pytest.mark.parametrize("other", ["busy", "denied", "no_space", "session_expired"])
-def test_a_refusal_is_not_definite_beside_a_hung_attempt(connect: Connect, other: str) -> None:
-    with connect("hung", other, timeout=2) as client, pytest.raises(paxos.UnknownOutcome):
-        client.put("key", "value")
 
 
 def test_a_watch_leaves_a_silent_node(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:

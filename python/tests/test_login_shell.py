@@ -26,10 +26,13 @@ def words(seed: int, count: int) -> list[bytes]:
 
 
 @pytest.fixture
-def by_sshd(cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+def by_sshd(cluster: Cluster, tmp_path: Path, route: str,
+            monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     """An ssh_config whose `ssh` does what an sshd does: it passes the command to a shell."""
     socket = next(cluster.folder.rglob("n1/paxos.sock"))
-    scripts = {"paxos": f'exec {cluster.programs.paxos} --socket {socket} "$@"',
+    # The `paxos` command of release 0.7.0 has no subcommand for frames.
+    refusal = '[ "$1" != rpc ] || exit 64; ' if route == "old host" else ""
+    scripts = {"paxos": f'{refusal}exec {cluster.programs.paxos} --socket {socket} "$@"',
                "ssh": f'echo; for line; do :; done; cd {tmp_path}; exec sh -c "$line"'}
     for name, script in scripts.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
@@ -50,10 +53,10 @@ def test_a_shell_reads_quoted_words_unchanged(shell: str, tmp_path: Path) -> Non
     assert printed.split(b"\0")[:-1] == given
 
 
-@pytest.mark.parametrize("route", ["node", "sshd"])
+@pytest.mark.parametrize("route", ["node", "host", "old host"])
 def test_keys_and_values_stay_text(cluster: Cluster, request: pytest.FixtureRequest, key: str,
                                    route: str) -> None:
-    config = request.getfixturevalue("by_sshd") if route == "sshd" else cluster.config
+    config = cluster.config if route == "node" else request.getfixturevalue("by_sshd")
     with paxos.Client(config, PATIENCE) as client:
         for ending, value in zip([b"o'brien$(touch ran)", *words(2, 7)], words(3, 8)):
             name = key.encode() + ending
@@ -67,3 +70,16 @@ def test_keys_and_values_stay_text(cluster: Cluster, request: pytest.FixtureRequ
                 assert next(client.observe(name)).value == value
                 with pytest.raises(paxos.NotAcquired):
                     client.elect(name, value, wait=0)
+            with client.view(name) as view:
+                assert list(next(view).items.values()) == client.list(name)
+                assert client.txn(then=[paxos.Op.delete(name)])
+                assert not next(view).items
+        assert any(link.is_open for link in client._links.values()) == (route != "old host")
+
+
+def test_a_node_serves_frames_to_a_client_that_takes_it_for_a_host(cluster: Cluster,
+                                                                  key: str) -> None:
+    with paxos.Client(cluster.config, PATIENCE) as client:
+        assert client._config
+        client._config.on_hosts = set(client.nodes)
+        assert client.count(key) == 0 and any(link.is_open for link in client._links.values())

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import re
 import signal
 from pathlib import Path
 
 import pytest
-from harness import PATIENCE, Cluster, next_line, running, ssh_children, until
+from harness import PATIENCE, ROOT, Cluster, next_line, running, ssh_children, until
 
 import paxos
 from paxos import Client
@@ -100,15 +101,14 @@ def test_no_ssh_outlives_its_program(cluster: Cluster, key: str, end: str) -> No
         {end}
     """) as program:
         next_line(program)
-        # The lock waiter starts its ssh process only after it has joined the queue. As the
-        # second stream, it also starts the connection for later streams.
-        until(lambda: len(ssh_children(program.pid)) >= 5)
+        # The lock waiter starts its ssh process only after it has joined the queue.
+        until(lambda: len(ssh_children(program.pid)) >= 3)
         its = ssh_children(program.pid)
         # Suspend the ssh processes, so that they cannot notice the parent's exit by themselves.
         for pid in its:
             os.kill(pid, signal.SIGSTOP)
         try:
-            assert len(its) == 5 and program.communicate(timeout=PATIENCE)[1] == ""
+            assert len(its) == 3 and program.communicate(timeout=PATIENCE)[1] == ""
             until(lambda: not running(its))
         finally:
             for pid in running(its):
@@ -131,6 +131,23 @@ def test_ctrl_c_reaches_the_program_and_not_its_ssh(cluster: Cluster, client: Cl
         os.killpg(program.pid, signal.SIGINT)
         assert next_line(program) == "1" and len(running(its)) == 2
         assert program.communicate(timeout=PATIENCE)[1] == "" and client.count(key) == 0
+
+
+def test_the_manuals_handler_for_sigterm_removes_a_registration(cluster: Cluster, client: Client,
+                                                                key: str) -> None:
+    manual = (ROOT / "docs/use/python.md").read_text(encoding="utf-8")
+    (handler,) = re.findall(r"(?m)^signal\.signal\(signal\.SIGTERM.*", manual)
+    with cluster.program(f"""
+        {handler}
+        with client.register("{key}", "v", ttl=600):
+            print("serving")
+            sys.stdin.read()
+    """) as program:
+        next_line(program)
+        assert client.count(key) == 1
+        program.terminate()
+        program.wait(PATIENCE)
+    assert client.count(key) == 0
 
 
 def test_calls_work_while_the_interpreter_ends(cluster: Cluster, client: Client, key: str) -> None:

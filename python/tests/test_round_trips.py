@@ -10,8 +10,9 @@ import pytest
 from harness import Cluster
 
 import paxos
+from paxos._messages import Request
 from paxos._probe import Probe
-from paxos._requests import Request, Requests
+from paxos._requests import Requests
 
 
 def test_a_free_lock_is_one_request_and_so_is_its_release(
@@ -28,7 +29,7 @@ def test_a_free_lock_is_one_request_and_so_is_its_release(
     entry = either.get(lock.key)
     lock.release()
     assert (entry.value, entry.revision) == (b"a '\xff", lock.token)
-    assert verbs == [b"lease", b"get", b"lease"]
+    assert verbs == ["lease", "get", "lease"]
 
 
 def test_a_host_that_drops_packets_costs_no_attempt(cluster: Cluster, tmp_path: Path) -> None:

@@ -15,9 +15,9 @@ def ids(monkeypatch):
     """Records the request ids that the client sends."""
     sent, write = [], Requests._write
 
-    def noting(self, verb, operands, request_id, *more):
+    def noting(self, request, request_id):
         sent.append(request_id)
-        return write(self, verb, operands, request_id, *more)
+        return write(self, request, request_id)
 
     monkeypatch.setattr(Requests, "_write", noting)
     return sent
@@ -48,7 +48,7 @@ def test_a_write_outlasts_a_session_that_the_cluster_has_dropped(client, key, mo
     revision, attempts, start = open_session(client, key), [], Requests.start
 
     def noting(self, node, request, *more):
-        attempts.append("session-" in str(request.flags))
+        attempts.append(request.request_id.startswith("session-"))
         return start(self, node, request, *more)
 
     monkeypatch.setattr(Requests, "start", noting)

@@ -1,4 +1,4 @@
-"""Tests the ssh connection that the streams of a client share."""
+"""Tests the ssh connection that the commands of a client share."""
 
 from __future__ import annotations
 
@@ -16,26 +16,39 @@ from pathlib import Path
 import pytest
 from harness import PATIENCE, Cluster, next_line, running, ssh_children, until
 
-from paxos import Client, NoQuorum, _cluster, _master, aio
+from paxos import Client, Entry, NoQuorum, Watch, _cluster, _master, aio
 from paxos._cluster import BaseClient
 from paxos._master import Master, SessionChannel
-from paxos._requests import Request
+from paxos._messages import Request
+from paxos._requests import open_command
 from paxos._waiting import BLOCKING, run_blocking
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="streams share only on Linux")
 
-# Source code that leaves `events` as a watch on the shared connection.
+# Source code that leaves `events` as an observer on the shared connection.
 SHARED_WATCH = """
-        while type((events := client.watch(key))._channel).__name__ != "SessionChannel":
+        while (next(events := client.observe(key, vacancies=True))
+               or type(events._channel.channel).__name__ != "SessionChannel"):
             events.close()
             time.sleep(0.05)
 """
 
 
+def observer(client: Client, name: str) -> Watch[Entry | None]:
+    """Starts a command that streams its output: the observer of an election without a leader."""
+    events = client.observe(name, vacancies=True)
+    assert next(events) is None
+    return events
+
+
+def next_token(events: Watch[Entry | None]) -> int | None:
+    return leader.revision if (leader := events.poll(PATIENCE)) else None
+
+
 def share(client: BaseClient) -> Master:
     """Opens streams until one uses a shared connection, and returns that connection."""
     def stream() -> Master | None:
-        channel = Request("export", ["none"]).open(client, client.nodes[0], 20, is_stream=True)
+        channel = open_command(client, client.nodes[0], Request("export", ["none"]), 20)
         channel.close()
         return channel._master if isinstance(channel, SessionChannel) else None
     return until(stream)
@@ -54,30 +67,28 @@ def test_streams_do_not_log_in(cluster: Cluster, client: Client, key: str,
         holder.release()
         waiter.result(PATIENCE).release()
         assert [change.revision for change in client.history(key).changes] == [revision]
+        assert client.status() and not client.lock_info(f"{key}-lock").holders
         assert client.export(key).decode() == cluster.paxos("export", key)
 
 
 def test_unread_watches_delay_nothing(client: Client, key: str) -> None:
     lock = client.lock(f"{key}-lock", ttl=6)
-    master = share(client)
     unread = [client.watch(f"{key}-large") for _ in range(3)]
     for _ in range(12):
         client.put(f"{key}-large", b"x" * 1_000_000)
     with client.watch(key) as events:
         revision = client.put(key, "v")
         event = events.poll(PATIENCE)
-        assert event and event.revision == revision and len(master._sessions) == 4
+        assert event and event.revision == revision
     assert not lock.lost(7)
     assert len({next(unread[0]).revision for _ in range(12)}) == 12
 
 
-def test_a_watch_survives_the_connection(client: Client, key: str) -> None:
-    master, events = share(client), client.watch(key)
-    revisions = [client.put(key, "1")]
+def test_a_stream_survives_the_connection(client: Client, key: str) -> None:
+    master, events = share(client), observer(client, key)
     os.kill(master.channel._ssh.pid, signal.SIGKILL)
-    revisions.append(client.put(key, "2"))
-    assert [next(events).revision for _ in revisions] == revisions
-    assert client.history(key).changes
+    assert client.elect(key, "v").token == next_token(events)
+    assert client.history(key, prefix=True).changes
 
 
 def test_a_new_stream_leaves_a_hung_node_within_the_timeout(cluster: Cluster, key: str) -> None:
@@ -94,7 +105,7 @@ def test_a_new_stream_leaves_a_hung_node_within_the_timeout(cluster: Cluster, ke
 def test_output_that_ssh_did_not_write_is_a_failure(client: Client, key: str) -> None:
     client.put(key, b"x" * 1_000_000)  # This fits in the buffer of ssh, but not in a socket's.
     master = share(client)
-    channel = Request("export", [key]).open(client, master.node, 20, is_stream=True)
+    channel = open_command(client, master.node, Request("export", [key]), 20)
     assert isinstance(channel, SessionChannel)
 
     def has_exit_status() -> bool:
@@ -108,23 +119,22 @@ def test_output_that_ssh_did_not_write_is_a_failure(client: Client, key: str) ->
 
 
 @pytest.mark.parametrize("limit", [_master.SESSIONS_MAX, 100])
-def test_more_watches_than_a_node_allows_sessions(client: Client, key: str, limit: int,
+def test_more_streams_than_a_node_allows_sessions(client: Client, key: str, limit: int,
                                                   monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_master, "SESSIONS_MAX", limit)
     master = share(client)
-    watches = [client.watch(key) for _ in range(34)]
-    revision = client.put(key, "v")
-    assert {next(events).revision for events in watches} == {revision}
+    observers = [observer(client, key) for _ in range(34)]
+    assert {client.elect(key, "v").token} == {next_token(events) for events in observers}
     assert master.has_refused == (limit == 100)
 
 
 def test_streams_that_close_at_once_harm_no_other(client: Client, key: str) -> None:
-    master, events = share(client), client.watch(key)
+    master, events = share(client), observer(client, key)
     channel = events._channel
     for _ in range(300):
-        client.watch(key).close()
-    revision = client.put(key, "v")
-    assert next(events).revision == revision and events._channel is channel and master.is_usable
+        open_command(client, master.node, Request("watch", [key]), 20).close()
+    assert client.elect(key, "v").token == next_token(events)
+    assert events._channel is channel and master.is_usable
 
 
 @pytest.mark.parametrize("cause", ["certificate", "configuration", "sessions"])
@@ -132,7 +142,7 @@ def test_a_replaced_connection_serves_its_streams_to_the_end(
         cluster: Cluster, client: Client, key: str, cause: str,
         monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_cluster, "MASTER_RETRY_SECONDS", 0)
-    old, events = share(client), client.watch(key)
+    old, events = share(client), observer(client, key)
     channel = events._channel
     assert client._config
     if cause == "sessions":
@@ -142,8 +152,7 @@ def test_a_replaced_connection_serves_its_streams_to_the_end(
         certificate = client._config.certificates(old.node)[0]
         os.utime(certificate if cause == "certificate" else cluster.config)
     assert share(client) is not old
-    revision = client.put(key, "v")
-    assert next(events).revision == revision and events._channel is channel
+    assert client.elect(key, "v").token == next_token(events) and events._channel is channel
     events.close()
     until(lambda: not running({old.channel._ssh.pid}))
 
@@ -153,7 +162,7 @@ def test_only_an_idle_connection_closes(client: Client, key: str,
     monkeypatch.setattr(_master, "MASTER_IDLE_SECONDS", 2)
     client.count(key)
     master = share(client)
-    with client.watch(key) as events:
+    with client.observe(key) as events:
         assert events.poll(5) is None and master.is_usable
     until(lambda: not running({master.channel._ssh.pid}))
 
@@ -184,7 +193,7 @@ def test_nothing_outlives_the_program(cluster: Cluster, tmp_path_factory: pytest
     """, TMPDIR=str(folder)) as program:
         next_line(program)
         its = ssh_children(program.pid)
-        assert len(its) == 2 and not os.listdir(folder)
+        assert len(its) == 1 and not os.listdir(folder)
         assert program.communicate(timeout=PATIENCE)[1] == ""
         until(lambda: not running(its))
 
@@ -196,7 +205,7 @@ def test_an_unfinished_login_is_private_and_leaves_no_files(
     monkeypatch.setattr(tempfile, "tempdir", str(folder))
     with cluster.hung("n1"), Client(cluster.config, 20) as client:
         for _ in range(2):
-            Request("export", ["none"]).open(client, "n1", 20, is_stream=True).close()
+            open_command(client, "n1", Request("export", ["none"]), 20).close()
         assert [path.stat().st_mode & 0o777 for path in folder.iterdir()] == [0o700]
     assert not os.listdir(folder)
 
@@ -244,6 +253,5 @@ def test_a_child_has_its_own_connection(cluster: Cluster, key: str, library: str
             client.close()
             os._exit(0)
         assert os.waitpid(child, 0)[1] == 0
-        revision = client.put(key, "v")
-        assert next(events).revision == revision and events._channel is channel
+        assert client.elect(key, "v").token == next(events).revision and events._channel is channel
     """, first=f"import {library}; {library}.{patch}()", PYTHONWARNINGS="ignore")

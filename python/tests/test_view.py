@@ -82,6 +82,17 @@ def test_a_refusal_ends_it(client: Client) -> None:
     with pytest.raises(paxos.Error, match="4096"):
         view.changed(PATIENCE)
     assert view.closed and not view.is_loaded()
+    with pytest.raises(paxos.Error, match="4096"):
+        view.snapshot()
+
+
+def test_a_key_is_found_as_text(client: Client, key: str) -> None:
+    client.put(name := f"{key}/é", "v")
+    with client.view(key) as view:
+        items = next(view).items
+    assert items[name] == items.get(name) == items[name.encode()] == client.get(name)
+    assert name in items and name in items.keys() and key not in items.keys()
+    assert list(items.keys()) == [name.encode()]
 
 
 def test_it_loads_again_when_the_history_does_not_fit(either: Client, key: str) -> None:
@@ -104,7 +115,7 @@ def test_a_cut_amid_a_revision_shows_none_of_it() -> None:
     cursor.advance({"type": "put", "key": "a", "revision": 5})
     cursor.advance({"type": "progress", "revision": 4})
     cursor.disconnected()
-    assert state.snapshot() == ({}, 4, True) and "--from-revision=5" in cursor.request().flags
+    assert state.snapshot() == ({}, 4, True) and cursor.plan().start == 5
 
 
 def test_a_child_resumes_it(cluster: Cluster, key: str) -> None:
@@ -114,6 +125,23 @@ def test_a_child_resumes_it(cluster: Cluster, key: str) -> None:
         if child := os.fork():
             client.put("{key}", "v")
         assert any(state.items for state in view) and (not child or os.wait()[1] == 0)
+    """)
+
+
+@pytest.mark.parametrize("read", ["view.snapshot()", "view.changed()"])
+def test_the_first_read_of_a_child_is_current(cluster: Cluster, key: str, read: str) -> None:
+    cluster.run(f"""
+        view, (written, announce) = client.view("{key}"), os.pipe()
+        next(view)
+        if os.fork():
+            for turn in range(30):
+                client.put("{key}", str(turn))
+            os.write(announce, b"x")
+            assert os.wait()[1] == 0
+        else:
+            os.read(written, 1)
+            state = {read}
+            assert state.items["{key}"].value == b"29" and not state.is_cut_off
     """)
 
 
@@ -194,13 +222,16 @@ def test_the_work_queue_does_each_job_once(cluster: Cluster, client: Client,
     (tmp_path / "keys").mkdir()
     (tmp_path / "keys/local").symlink_to(cluster.config.parent)
     run(*"abcdefgh")
+    client.put("queue/open/jobs/z", b"\xff")  # This job fails.
     with ThreadPoolExecutor() as pool, client.lease(30) as dying:
         first = client.list("queue/open/jobs/")[0]
         client.put_with(first.key.replace(b"jobs", b"claims"), "", dying)
         workers = [pool.submit(run) for _ in range(2)]
         until(lambda: client.list("queue/open/jobs/") == [first])
     assert sorted(workers[0].result() + workers[1].result()) == list("ABCDEFGH")
-    assert b"".join(item.value for item in client.list("queue/")) == b"ABCDEFGH"
+    failed, *results = client.list("queue/")
+    assert failed[:2] == (b"queue/failed/z", b"\xff")
+    assert b"".join(item.value for item in results) == b"ABCDEFGH"
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -222,7 +253,8 @@ def test_snapshots_behave_like_sorted_copies(seed: int, monkeypatch: pytest.Monk
         assert items == expected == dict(items) and len(items) == len(expected)
         assert list(items) == list(expected) and list(items.items()) == list(expected.items())
         assert [items.get(key) for key in keys] == [expected.get(key) for key in keys]
-        assert "text" not in items  # type: ignore[comparison-overlap]
+        assert [items.get(key.decode()) for key in keys] == [expected.get(key) for key in keys]
+        assert "text" not in items
         assert str(items) == str(expected)
 
 

@@ -9,6 +9,7 @@
 //! | `PAXOS_TEST_MAY_SKIP` | the exceptions: full names of tests, separated by spaces |
 
 use std::io::Write as _;
+use std::process::Command;
 
 /// Reports that the calling test cannot run here, and why. The caller must then return.
 #[track_caller]
@@ -23,4 +24,15 @@ pub fn skip(why: &str) {
     // The harness would capture `eprintln!`, and show it only for a test that fails.
     let line = format!("SKIPPED {test}: {why}\n");
     std::io::stderr().write_all(line.as_bytes()).expect("standard error is open");
+}
+
+/// Returns whether `python3` can run the Python client. Reports a skip if it cannot.
+#[track_caller]
+pub fn has_python_client() -> bool {
+    let imported = Command::new("python3").args(["-c", "import msgpack"]).output();
+    let can_run = imported.is_ok_and(|output| output.status.success());
+    if !can_run {
+        skip("python3 or its package msgpack is not installed");
+    }
+    can_run
 }

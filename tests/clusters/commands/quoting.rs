@@ -12,6 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
 use support::random::Random;
+use support::skip::has_python_client;
 use support::{Cluster, CommandOutput, run};
 
 const SEED: u64 = 7;
@@ -124,6 +125,9 @@ fn quoted_values_are_stored_byte_for_byte() {
 
 #[test]
 fn the_clients_store_values_byte_for_byte() {
+    if !has_python_client() {
+        return;
+    }
     let _permit = permit::ordinary();
     let cluster = one_node();
     let client = Client::open(cluster.ssh_config()).unwrap();

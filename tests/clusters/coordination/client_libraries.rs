@@ -7,7 +7,7 @@ use paxos_ssh_client::{Attach, Compare, Error, KeyRange, LockOptions, Op, Txn, W
 use rustix::process::Signal;
 use std::process::Command;
 use std::time::Duration;
-use support::skip::skip;
+use support::skip::{has_python_client, skip};
 use support::{Cluster, paxos_ctl};
 
 /// Four threads each increment a counter 50 times, and a node is killed part of the way through.
@@ -78,6 +78,9 @@ fn the_rust_client_renews_leases_and_reports_a_lost_lock() {
 
 #[test]
 fn every_operation_of_the_python_client_works() {
+    if !has_python_client() {
+        return;
+    }
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
     let root = env!("CARGO_MANIFEST_DIR");
@@ -95,6 +98,9 @@ fn every_operation_of_the_python_client_works() {
 #[test]
 #[ignore = "long, so .ci/run runs it; see every_operation_of_the_python_client_works"]
 fn the_tests_of_the_python_client_pass() {
+    if !has_python_client() {
+        return;
+    }
     let invocations: [&[&str]; 2] = [&["pytest"], &["python3", "-m", "pytest"]];
     let command = |invocation: &[&str]| {
         let mut command = Command::new(invocation[0]);

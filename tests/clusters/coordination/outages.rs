@@ -15,7 +15,9 @@ use paxos_ssh_client::{Client, Error, KeyRange, LockOptions, WatchOptions};
 use rustix::process::Signal;
 use std::fs::{self, File};
 use std::io::Write;
+use std::sync::LazyLock;
 use std::time::Duration;
+use support::skip::has_python_client;
 use support::{
     ALL_ROLES, COMMAND_TIMEOUT, Cluster, Quorums, free_port, inventory, poll_until, poll_within,
 };
@@ -62,13 +64,21 @@ enum Event {
     NewCluster,
 }
 
-const KINDS: [ClientKind; 6] = [Command, Rust, Python, SidecarCommand, SidecarPython, SidecarHttp];
+/// The clients that can run on this machine.
+static KINDS: LazyLock<Vec<ClientKind>> = LazyLock::new(|| {
+    let mut kinds = vec![Command, Rust, SidecarCommand, SidecarHttp];
+    if has_python_client() {
+        kinds.extend([Python, SidecarPython]);
+    }
+    kinds
+});
 
 /// Returns all combinations. The HTTP API offers no views or registrations.
 fn combinations() -> impl Iterator<Item = (ClientKind, Operation)> {
     let of_kind = |kind| [Watch, View, Lock, Observe, Register].map(|operation| (kind, operation));
     KINDS
-        .into_iter()
+        .iter()
+        .copied()
         .flat_map(of_kind)
         .filter(|pair| !matches!(pair, (SidecarHttp, View | Register)))
 }
@@ -246,7 +256,7 @@ impl Fixture {
     fn with_clients(mut self) -> Fixture {
         self.run_as_admin("paxos lease grant 1h --id a001");
         self.run_as_admin("paxos put k old-value; paxos elect election old-value --lease a001");
-        for kind in KINDS {
+        for kind in KINDS.iter() {
             self.run_as_admin(&format!("paxos lock locks/{kind:?} --lease a001"));
         }
         self.start_clients();
@@ -422,7 +432,9 @@ fn clients_with_old_credentials_report_that_the_new_cluster_is_not_trusted() {
         for kind in [Command, Rust] {
             fixture.wait_for_log(kind, operation, "is not trusted");
         }
-        fixture.wait_for_log(Python, operation, "verification failed");
+        if KINDS.contains(&Python) {
+            fixture.wait_for_log(Python, operation, "verification failed");
+        }
     }
     fixture.run_as_admin("grep 'is not trusted' sidecar.log");
 }

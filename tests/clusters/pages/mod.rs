@@ -12,7 +12,7 @@ use crate::permit;
 use shell::Shell;
 use std::path::Path;
 use std::time::Duration;
-use support::skip::skip;
+use support::skip::{has_python_client, skip};
 
 /// The pause before each typed command. It is longer than any lease or sleep on the pages.
 const TYPING_TIME: Duration = Duration::from_secs(4);
@@ -40,6 +40,9 @@ fn run_page(page: &str, pause: Duration) {
         }
         if OPTIONAL_PROGRAMS.contains(&program) && !shell.has_program(program) {
             skip(&format!("one command needs {program}, which is not installed"));
+            continue;
+        }
+        if program == "python3" && !has_python_client() {
             continue;
         }
         #[expect(clippy::disallowed_methods, reason = "the reader's delay is what is tested")]

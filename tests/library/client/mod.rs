@@ -3,6 +3,7 @@
 
 mod channel;
 mod failover;
+mod failover_cases;
 mod hedging;
 
 use bytes::Bytes;

@@ -3,6 +3,7 @@
 
 mod cli_page;
 mod commands;
+mod frame_samples;
 mod json_fields;
 mod limits;
 mod links;

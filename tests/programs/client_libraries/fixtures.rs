@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use support::skip::skip;
+use support::skip::{has_python_client, skip};
 use support::{ALL_ROLES, Cluster, Quorums};
 
 pub fn start_single_node() -> Cluster {
@@ -23,14 +23,11 @@ pub fn read_only_config(cluster: &Cluster) -> PathBuf {
     config
 }
 
-/// Returns whether `python3` and `ssh` are installed, and reports a skip if not.
+/// Returns whether the Python client and `ssh` can run, and reports a skip if not.
 pub fn has_python() -> bool {
-    let is_installed = |name: &str, flag: &str| {
-        Command::new(name).arg(flag).output().is_ok_and(|output| output.status.success())
-    };
-    let has_both = is_installed("python3", "--version") && is_installed("ssh", "-V");
-    if !has_both {
-        skip("python3 or ssh is not installed");
+    let has_ssh = Command::new("ssh").arg("-V").output().is_ok_and(|it| it.status.success());
+    if !has_ssh {
+        skip("ssh is not installed");
     }
-    has_both
+    has_ssh && has_python_client()
 }

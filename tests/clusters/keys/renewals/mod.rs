@@ -13,7 +13,7 @@ use paxos_ssh_interface::transport::client::credentials::load_certificate;
 use std::io::Write;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use support::skip::skip;
+use support::skip::has_python_client;
 use support::{Cluster, poll_until, poll_within};
 use workloads::Report;
 
@@ -140,18 +140,10 @@ fn assert_nothing_is_lost(reports: &[Report]) {
     assert!(reports.iter().all(|report| report.losses().is_empty()), "a client has lost something");
 }
 
-fn has_python() -> bool {
-    let is_installed = std::process::Command::new("python3").arg("-V").output().is_ok();
-    if !is_installed {
-        skip("python3 is not installed");
-    }
-    is_installed
-}
-
 #[test]
 fn a_renewal_and_a_new_ca_for_users_lose_nothing() {
     let _permit = permit::ordinary();
-    if !has_python() {
+    if !has_python_client() {
         return;
     }
     let cluster = one_node();
@@ -173,7 +165,7 @@ fn a_renewal_and_a_new_ca_for_users_lose_nothing() {
 #[ignore = "long, so .ci/run runs it; see a_renewal_and_a_new_ca_for_users_lose_nothing"]
 fn every_client_loses_its_access_when_its_certificate_expires() {
     let _permit = permit::ordinary();
-    if !has_python() {
+    if !has_python_client() {
         return;
     }
     let cluster = one_node();

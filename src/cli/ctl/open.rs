@@ -135,7 +135,9 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let tool = std::env::current_exe();
     let tool =
         tool.map_err(|error| path_error("the running binary", Path::new("paxos-ctl"), error))?;
-    let host = Arc::new(HostPool::watched(Watched::by(Arc::new(HostProgress))));
+    let mut binaries = desired.binaries();
+    binaries.push(tool.clone());
+    let host = Arc::new(HostPool::new(Watched::by(Arc::new(HostProgress)), binaries));
     let cluster = Cluster {
         topology,
         file,

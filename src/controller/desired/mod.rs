@@ -226,6 +226,13 @@ impl Topology {
 }
 
 impl Desired {
+    /// Returns the values of `paxos_binary` of all nodes and sidecars.
+    pub fn binaries(&self) -> Vec<PathBuf> {
+        let of_nodes = self.topology.nodes.iter().map(|node| &node.binary);
+        let of_sidecars = self.sidecars.iter().map(|sidecar| &sidecar.host.binary);
+        of_nodes.chain(of_sidecars).flatten().cloned().collect()
+    }
+
     /// Parses and validates an inventory. `state_home` is the base path for the default data
     /// directories of local nodes.
     pub fn from_sources(sources: &Sources, state_home: &Path) -> Result<Desired, InventoryError> {

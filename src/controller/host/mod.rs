@@ -100,8 +100,8 @@ pub mod names {
     pub const PID: &str = "paxos.pid";
     /// Checksums of the files that the node was last started with. See [`started`](super::started).
     pub const STARTED: &str = "started";
-    /// The agent that the controller uploads if the installed binary is too old to be the agent.
-    pub(crate) const TEMPORARY_AGENT: &str = ".paxos.agent";
+    /// Begins the name of the agent that the controller uploads if the installed one is too old.
+    pub(crate) const TEMPORARY_AGENT_PREFIX: &str = ".paxos.agent-";
     /// The controller's lock; see [`lock`](crate::host::lock).
     pub const LOCK: &str = "controller.lock";
 

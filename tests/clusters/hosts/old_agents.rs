@@ -84,3 +84,21 @@ fn an_old_node_is_recovered_whether_or_not_it_runs() {
         assert_continues(&cluster);
     }
 }
+
+/// The controller's own binary may not run on the host, for example if it was built for macOS.
+#[test]
+fn the_binary_of_the_inventory_is_the_temporary_agent() {
+    let _permit = permit::ordinary();
+    let cluster = deploy(&["node1"], "ssh");
+    install_old_release(&cluster, false);
+    // Only the start of this file looks like a binary, so it cannot run.
+    let mut broken = fs::read(support::paxos_ctl()).unwrap();
+    broken.truncate(64);
+    broken.extend(format!("paxos-build/1 version={THIS_VERSION} cluster-versions=1-8;").bytes());
+    let binary = cluster.path("broken");
+    fs::write(&binary, broken).unwrap();
+    ctl(&cluster, &["stop", "--yes"]).expect(0);
+    let variable = format!("vars: {{paxos_binary: {}, ", binary.display());
+    cluster.edit_inventory(|text| text.replace("vars: {", &variable));
+    assert_ne!(ctl(&cluster, &["stop", "--yes"]).code(), 0);
+}

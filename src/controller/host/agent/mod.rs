@@ -60,7 +60,8 @@ pub use super::protocol::AGENT;
 /// Deletes the running binary if the controller has uploaded it only for this session.
 fn delete_if_temporary() -> io::Result<()> {
     let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
-    if program.ends_with(names::TEMPORARY_AGENT) { fs::remove_file(program) } else { Ok(()) }
+    let name = program.file_name().unwrap_or_default().to_string_lossy();
+    if name.starts_with(names::TEMPORARY_AGENT_PREFIX) { fs::remove_file(&program) } else { Ok(()) }
 }
 
 /// Reads calls from `input` and writes the responses to `output`, until `input` is closed.

@@ -31,7 +31,7 @@ use crate::host::protocol::{Answer, Call};
 use crate::host::service::Service;
 use crate::host::watch::Watched;
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 /// All hosts of an inventory: this machine, SSH hosts and pods. Each connection is opened on first
@@ -39,6 +39,7 @@ use std::sync::{Arc, Mutex};
 pub struct HostPool {
     hosts: Mutex<HashMap<Connection, Arc<dyn Host>>>,
     watched: Watched,
+    binaries: Vec<PathBuf>,
 }
 
 impl Drop for HostPool {
@@ -53,9 +54,10 @@ impl Drop for HostPool {
 }
 
 impl HostPool {
-    /// Creates a pool that reports the progress of slow operations to `watched`.
-    pub fn watched(watched: Watched) -> HostPool {
-        HostPool { hosts: Mutex::default(), watched }
+    /// Creates a pool that reports the progress of slow operations to `watched`. If a host's
+    /// binary is too old to be the agent, the first of `binaries` that suits the host is uploaded.
+    pub fn new(watched: Watched, binaries: Vec<PathBuf>) -> HostPool {
+        HostPool { hosts: Mutex::default(), watched, binaries }
     }
 
     /// Returns the service's host, without connecting to it. Connecting here would hold the lock on
@@ -66,7 +68,8 @@ impl HostPool {
             match service.connection() {
                 Connection::Local => Arc::new(LocalHost { watched, ..LocalHost::default() }),
                 Connection::Ssh(login) => {
-                    Arc::new(RemoteHost::new(Destination::Host(login.clone()), watched))
+                    let target = Destination::Host(login.clone());
+                    Arc::new(RemoteHost::new(target, watched, self.binaries.clone()))
                 }
                 Connection::Kubectl(pod) => Arc::new(PodHost::new(pod.clone(), watched)),
             }

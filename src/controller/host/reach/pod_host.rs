@@ -82,7 +82,7 @@ impl Host for PodHost {
 impl PodHost {
     /// Creates the host. It does not connect until the first call.
     pub(crate) fn new(pod: Pod, watched: Watched) -> PodHost {
-        PodHost { agent: RemoteHost::new(Destination::Pod(pod.clone()), watched), pod }
+        PodHost { agent: RemoteHost::new(Destination::Pod(pod.clone()), watched, Vec::new()), pod }
     }
 
     fn inspect(&self, paths: &NodePaths) -> Result<HostState, HostError> {

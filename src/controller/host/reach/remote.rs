@@ -42,6 +42,8 @@ const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct RemoteHost {
     target: Destination,
     watched: Watched,
+    /// The local binaries that may serve as a temporary agent.
+    binaries: Vec<PathBuf>,
     session: Mutex<Option<Session>>,
     /// A separate session for sidecar calls, and the path of the binary that it runs. A sidecar's
     /// binary may differ from a node's.
@@ -123,10 +125,11 @@ impl Host for RemoteHost {
 
 impl RemoteHost {
     /// Creates the host. It does not connect until the first call.
-    pub(crate) fn new(target: Destination, watched: Watched) -> RemoteHost {
+    pub(crate) fn new(target: Destination, watched: Watched, binaries: Vec<PathBuf>) -> RemoteHost {
         RemoteHost {
             target,
             watched,
+            binaries,
             session: Mutex::default(),
             sidecar: Mutex::default(),
             holders: Mutex::default(),
@@ -148,6 +151,10 @@ impl RemoteHost {
         self.executables.lock().expect("the lock is not poisoned")
     }
 
+    fn open(&self, service: Service<'_>, agents: &[PathBuf]) -> Result<Session, ConnectError> {
+        Session::open(&self.target, service, agents, &self.binaries)
+    }
+
     fn connect(&self, service: Service<'_>) -> Result<Session, ConnectError> {
         let mut failed = self.failed.lock().expect("the lock is not poisoned");
         if let Some((at, error)) = failed.as_ref()
@@ -158,7 +165,7 @@ impl RemoteHost {
         let mut agents = Vec::from_iter(self.executables().iter().cloned());
         // Try the service's own executable first.
         agents.sort_by_key(|executable| *executable != service.executable());
-        let connected = Session::open(&self.target, service, &agents);
+        let connected = self.open(service, &agents);
         *failed = connected.as_ref().err().map(|error| (Instant::now(), error.clone()));
         connected
     }
@@ -202,7 +209,8 @@ impl RemoteHost {
         let reusable = cached.take().filter(|(program, _)| *program == executable);
         let mut session = Some(match reusable {
             Some((_, session)) => session,
-            None => Session::open(&self.target, sidecar, std::slice::from_ref(&executable))
+            None => self
+                .open(sidecar, std::slice::from_ref(&executable))
                 .map_err(|error| error.on_host(sidecar, "reach its host"))?,
         });
         let result = work(&mut session)?;
@@ -402,7 +410,7 @@ impl RemoteHost {
         let failed = |failed_at, what| {
             move |error: ConnectError| Unexamined { failed_at, error: error.on_host(paths, what) }
         };
-        let connected = Session::open(&self.target, paths.into(), &agents);
+        let connected = self.open(paths.into(), &agents);
         let connected = connected.map_err(failed(FailedAt::Reach, "log in"))?;
         let source = release::for_architecture(source, connected.architecture());
         if let Session::Shell(_) = session.insert(connected) {

@@ -4,9 +4,9 @@
 //! the controller's calls. If an SSH host does not have the `paxos` binary yet, the remote end is a
 //! bootstrap shell script that can install it. In a pod, the image always provides the binary.
 //!
-//! The controller never calls an agent of a release that it does not support. It uploads its own
-//! binary as a *temporary agent* instead, which deletes its file as soon as it runs. The installed
-//! binary stays until a deployment or a recovery replaces it.
+//! The controller never calls an agent of a release that it does not support. It uploads a
+//! current binary as a *temporary agent* instead, which deletes its file as soon as it runs. The
+//! installed binary stays until a deployment or a recovery replaces it.
 
 use super::bootstrap::{Bootstrap, LoginError, unreadable};
 use super::connect_error::ConnectError;
@@ -60,11 +60,13 @@ pub(crate) enum Session {
 
 impl Session {
     /// Connects to the service's host and starts the agent. On an SSH host, the agent runs from the
-    /// first path in `agents` that exists there.
+    /// first path in `agents` that exists there. `binaries` are the local files from which a
+    /// temporary agent is chosen.
     pub(crate) fn open(
         target: &Destination,
         service: Service<'_>,
         agents: &[PathBuf],
+        binaries: &[PathBuf],
     ) -> Result<Session, ConnectError> {
         let login = match target {
             Destination::Host(login) => login,
@@ -80,7 +82,12 @@ impl Session {
                 Greeting::Ready(agent) => return Ok(Session::Agent(agent)),
                 Greeting::TooOld(_) => {
                     let bootstrap = log_in(login, private, &[])?;
-                    return Session::with_temporary_agent(bootstrap, service, &executable);
+                    return Session::with_temporary_agent(
+                        bootstrap,
+                        service,
+                        &executable,
+                        binaries,
+                    );
                 }
                 // Treat a binary that cannot run (because it is truncated or built for another
                 // architecture) as missing. The next deployment replaces it.
@@ -90,17 +97,29 @@ impl Session {
         Ok(Session::Shell(Box::new(bootstrap)))
     }
 
-    /// Uploads the running binary next to the `installed` one, and starts it as the agent.
+    /// Uploads the first of `binaries` that suits the host next to the `installed` binary, and
+    /// starts it as the agent.
     fn with_temporary_agent(
         mut bootstrap: Bootstrap,
         service: Service<'_>,
         installed: &Path,
+        binaries: &[PathBuf],
     ) -> Result<Session, ConnectError> {
-        let own = std::env::current_exe();
-        let own = own.map_err(|error| unreadable(Path::new("paxos-ctl"), &error))?;
-        let source = release::for_architecture(&own, Some(&bootstrap.machine.architecture));
-        let (digest, _) = binary_info(&source).map_err(|error| unreadable(&source, &error))?;
-        let executable = installed.with_file_name(names::TEMPORARY_AGENT);
+        let architecture = &bootstrap.machine.architecture;
+        let suitable = binaries.iter().find_map(|binary| {
+            let binary = release::for_architecture(binary, Some(architecture));
+            let (digest, version) = binary_info(&binary).ok()?;
+            let fits = release::incompatibility(&binary, architecture).is_none();
+            (fits && !is_too_old(&version?)).then_some((binary, digest))
+        });
+        let Some((source, digest)) = suitable else {
+            let reason = format!("its binary is older than release {OLDEST_RELEASE}");
+            let hint = format!("set paxos_binary to a current binary for {architecture}");
+            return Err(ConnectError::new(reason, hint));
+        };
+        // The name is unique, because another controller may be doing the same.
+        let name = format!("{}{:x}", names::TEMPORARY_AGENT_PREFIX, rand::random::<u64>());
+        let executable = installed.with_file_name(name);
         bootstrap.put(&source, &digest, &executable, |_, _| ())?;
         greet(bootstrap.become_agent(&executable, agent_subcommand(service))?)?.into_session()
     }

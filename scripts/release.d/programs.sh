@@ -7,7 +7,7 @@ declare -rA ELF_MACHINE=([x86_64]='Advanced Micro Devices X86-64' [aarch64]=AArc
 # The advice in several error messages about binaries that are linked in the wrong way.
 readonly BUILD_STATIC='scripts/release without --programs builds static ones'
 
-# description FILE: prints the version and features that are embedded in a binary; see
+# description FILE: prints the release and the cluster versions that are embedded in a binary; see
 # docs/internals/formats.md.
 description() { grep -aoE 'paxos-build/1 [a-z0-9 .=-]+;' "$1" | sort -u | xargs; }
 

@@ -1,5 +1,5 @@
 //! The message with which a process identifies itself to the other end of a link (an SSH connection
-//! between nodes). It requires version 7 of the peer protocol. It lets nodes detect two faults: two
+//! between nodes). It lets nodes detect two faults: two
 //! processes that run as the same node, and a pair of nodes of which only one can connect to the
 //! other.
 //!

@@ -268,9 +268,6 @@ fn is_plain(text: &str) -> bool {
 ///
 /// The quick probes of all nodes come first. They are followed by slower probes that need only
 /// OpenSSH's tools and `grep`. If all probes fail, ssh tries the first node and reports its error.
-///
-/// The keyword is written as `"Match"`, in quotes, as release 0.6.0 writes it. OpenSSH accepts both
-/// forms.
 fn any_node(targets: &[SshTarget], all_options: &[String], common: &str, config: &str) -> String {
     let Some(first) = all_options.first() else { return String::new() };
     let mut text = format!("\n# Any node: ssh {ANY_NODE} goes to the first one that answers.\n");
@@ -280,12 +277,10 @@ fn any_node(targets: &[SshTarget], all_options: &[String], common: &str, config:
         let probes = target.quick_probe().into_iter().chain(target.probe(config));
         // A node's first probe goes into the first round, and any other into the second.
         for (probe, round) in probes.zip([&mut text, &mut second_round]) {
-            round.push_str(&format!(
-                "\"Match\" host {ANY_NODE} exec \"{probe}\"\n{options}{direct}"
-            ));
+            round.push_str(&format!("Match host {ANY_NODE} exec \"{probe}\"\n{options}{direct}"));
         }
     }
     text.push_str(&second_round);
-    text.push_str(&format!("\"Match\" originalhost {ANY_NODE}\n{first}{common}"));
+    text.push_str(&format!("Match originalhost {ANY_NODE}\n{first}{common}"));
     text
 }

@@ -312,3 +312,16 @@ fn a_plain_key_with_an_invalid_name_permission_or_key_is_rejected() {
         assert!(people_line(&plain).is_err(), "{name} {rights} {key}");
     }
 }
+
+/// OpenSSH accepts a keyword in quotes, but Paramiko rejects the whole file.
+#[test]
+fn every_line_of_the_ssh_config_starts_with_a_plain_keyword() {
+    let directory = tempfile::tempdir().unwrap();
+    let issuer = open_issuer(directory.path());
+    issuer.write_ssh_config(&[target("node1", 7101), target("node2", 7102)]).unwrap();
+    let config = fs::read_to_string(directory.path().join("ssh_config")).unwrap();
+    assert!(config.contains("\nMatch host any exec "), "{config}");
+    for keyword in config.lines().filter_map(|line| line.split_whitespace().next()) {
+        assert!(keyword == "#" || keyword.chars().all(char::is_alphanumeric), "{keyword}");
+    }
+}

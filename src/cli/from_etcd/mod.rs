@@ -30,6 +30,7 @@ use parts::Compared;
 use paxos_ssh_interface::command::show::answer::CommandResult;
 use paxos_ssh_interface::command::show::escape::printable;
 use paxos_ssh_interface::command::show::fields::Fields;
+use paxos_ssh_interface::command::words::join_for_hint;
 use paxos_ssh_interface::command::words::recipe::EtcdSource;
 use paxos_ssh_interface::recipes::paced::Paced;
 use paxos_ssh_interface::recipes::{KvClient, txn};
@@ -129,7 +130,7 @@ async fn check_cluster(cluster: &dyn KvClient, size: ImportSize) -> Result<(), F
 
 fn delete_command(plan: &EtcdSource) -> String {
     let all = if plan.prefix.is_empty() { " --all" } else { "" };
-    let prefix = shell_words::quote(&String::from_utf8_lossy(&plan.prefix)).into_owned();
+    let prefix = join_for_hint([&plan.prefix[..]]);
     paxos_hint!("run this against the same cluster: {}", "delete --prefix {prefix}{all}")
 }
 

@@ -4,9 +4,8 @@
 use super::history::page;
 use super::{KvClient, txn};
 use crate::command::show::answer::CommandResult;
-use crate::command::show::escape::one_line;
 use crate::command::show::fields::Fields;
-use crate::command::words::join;
+use crate::command::words::join_for_hint;
 use crate::wire::client_request::{
     CHANGE_OVERHEAD, Item, KeyRange, Lookback, Op, OpResult, Position, RangeRead, Request,
     Response, Txn,
@@ -20,7 +19,7 @@ const SAMPLE_KEYS: u64 = 1024;
 /// Returns the command that undoes `revision`. The command has a `--prefix` option that restricts
 /// it to the deleted range. Without that option, the user would need permission to read all keys.
 fn undo_command(revision: u64, keys: &KeyRange) -> String {
-    match one_line(&String::from_utf8_lossy(&join([&keys.start()[..]]))) {
+    match join_for_hint([&keys.start()[..]]) {
         _ if keys.start().is_empty() => paxos_hint!("{}", "undo {revision}"),
         prefix => paxos_hint!("{}", "undo {revision} --prefix {prefix}"),
     }

@@ -7,10 +7,10 @@ use super::paced::Paced;
 use super::transfer::export_lines;
 use super::{KvClient, txn};
 use crate::command::show::answer::CommandResult;
-use crate::command::show::escape::{one_line, printable};
+use crate::command::show::escape::printable;
 use crate::command::show::fields::Fields;
 use crate::command::show::history::user_text;
-use crate::command::words::join;
+use crate::command::words::join_for_hint;
 use crate::command::words::recipe::UndoPlan;
 use crate::wire::client_request::{Goal, Op, Step, Txn, Undo, UndoPart as Part, Verdict};
 use crate::wire::error::{Code, Failure};
@@ -141,7 +141,7 @@ async fn read(
                 format!(" under \"{}\"", printable(&plan.prefix))
             };
             let message = format!("revision {revision} changed no keys{under}");
-            let prefix = one_line(&String::from_utf8_lossy(&join([&plan.prefix[..]])));
+            let prefix = join_for_hint([&plan.prefix[..]]);
             let hint = paxos_hint!("{} lists the revisions", "history --prefix {prefix}");
             Err(Failure::new(Code::NotFound, message, hint))
         }
@@ -156,7 +156,7 @@ fn history_error(failure: Failure, plan: &UndoPlan) -> Failure {
             let message = format!("the history is too short: it begins at revision {first}");
             let is_unnamed = plan.prefix.is_empty() && matches!(plan.goal, Goal::Revision(_));
             let prefix = if is_unnamed { b"PREFIX" } else { &plan.prefix[..] };
-            let prefix = one_line(&String::from_utf8_lossy(&join([prefix])));
+            let prefix = join_for_hint([prefix]);
             let hint = paxos_hint!(
                 "restore the keys from a backup: {} | {}",
                 "export --from BACKUP {prefix}",

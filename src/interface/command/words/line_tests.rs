@@ -636,6 +636,15 @@ fn clients_may_put_two_dashes_before_all_operands() {
     for line in ["paxos lock -- n", "paxos elect -- n v", "paxos watch -- k"] {
         assert!(parse_command_line(line.as_bytes()).is_ok(), "{line}");
     }
+    assert!(parse_command_line(b"paxos elect n --lease=1f -- v").is_ok());
+}
+
+#[test]
+fn a_node_does_not_take_a_program_for_a_missing_value() {
+    for line in ["paxos elect n -- ./serve", "paxos elect n --ttl 5s -- ./serve"] {
+        let (failure, _) = parse_command_line(line.as_bytes()).unwrap_err();
+        assert!(failure.message.contains("missing argument before --"), "{line}: {failure:?}");
+    }
 }
 
 #[test]

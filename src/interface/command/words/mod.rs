@@ -54,7 +54,8 @@ pub enum WordsError {
     /// A word has both quoted and unquoted text, as in `{"a":1}`.
     #[error("an argument mixes quotes with unquoted text, and would lose its quotes")]
     Mixed,
-    /// An unquoted backslash precedes a letter or digit, as in `C:\data`.
+    /// An unquoted backslash precedes a character that needs no escaping, as in `C:\data` or
+    /// `example\.com`.
     #[error("an argument has an unquoted backslash before {0}, and would lose that backslash")]
     NeedlessEscape(char),
     /// An escape sequence in `$'…'` stands for NUL, at which bash would silently end the string, or
@@ -97,7 +98,7 @@ const PIPE_THE_VALUE: &str = "pipe the value into: put KEY -";
 ///
 /// Within single quotes, every byte is literal. Within double quotes, a backslash escapes only a
 /// double quote, a backslash, a dollar sign or a backtick. `$'…'` is decoded as in bash. Outside
-/// quotes, a backslash escapes any character except a letter or digit.
+/// quotes, a backslash escapes any character except a letter, a digit or one of `._/-+:@`.
 ///
 /// A word that has quotes may have no unquoted text, except for a leading `--flag=`. An escaped
 /// character does not count as unquoted text, so `'it'\''s'` is valid.
@@ -192,11 +193,14 @@ fn is_flag_name(text: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-')
 }
 
+/// The punctuation that no quoting function escapes. A backslash before it was meant as data.
+const NEVER_ESCAPED: &str = "._/-+:@";
+
 /// Reads the byte that follows an unquoted backslash.
 fn escaped(bytes: &mut &[u8]) -> Result<u8, WordsError> {
     let start = &bytes[..bytes.len().min(4)];
     match start.utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next()) {
-        Some(character) if character.is_alphanumeric() => {
+        Some(character) if character.is_alphanumeric() || NEVER_ESCAPED.contains(character) => {
             Err(WordsError::NeedlessEscape(character))
         }
         _ => bytes.split_off_first().copied().ok_or(WordsError::Backslash),
@@ -299,6 +303,16 @@ pub fn join<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     line
 }
 
+/// Like [`join`], for a command that a message suggests. A word with control characters or invalid
+/// UTF-8 is written as `$'…'`, so that the command can be copied from a terminal.
+pub fn join_for_hint<'a>(words: impl IntoIterator<Item = &'a [u8]>) -> String {
+    let quoted = |word: &[u8]| match String::from_utf8(join([word])) {
+        Ok(text) if !text.contains(char::is_control) => text,
+        _ => format!("$'{}'", word.escape_ascii()),
+    };
+    Vec::from_iter(words.into_iter().map(quoted)).join(" ")
+}
+
 fn quote(word: &[u8], line: &mut Vec<u8>) {
     let harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_=/,.+:@%".contains(byte);
     if !word.is_empty() && word.iter().all(harmless) {
@@ -362,6 +376,11 @@ mod tests {
         for (line, character) in [(r"C:\data", 'd'), (r"'a'\1", '1'), (r"C:\Übung", 'Ü')] {
             assert_eq!(words(line), Err(WordsError::NeedlessEscape(character)), "{line}");
         }
+        for character in "._/-+:@".chars() {
+            let line = format!("a\\{character}b");
+            assert_eq!(words(&line), Err(WordsError::NeedlessEscape(character)), "{line}");
+            assert_eq!(words(&format!("'{line}'")).unwrap(), [line]);
+        }
     }
 
     #[test]
@@ -417,6 +436,15 @@ mod tests {
         ) {
             let line = join(words.iter().map(Vec::as_slice));
             prop_assert_eq!(split(&line).unwrap(), words);
+        }
+
+        #[test]
+        fn a_hint_has_the_same_words_and_no_control_characters(
+            words in proptest::collection::vec(proptest::collection::vec(1..=u8::MAX, 0..6), 0..4),
+        ) {
+            let line = join_for_hint(words.iter().map(Vec::as_slice));
+            prop_assert!(!line.contains(char::is_control));
+            prop_assert_eq!(split(line.as_bytes()).unwrap(), words);
         }
 
         #[test]

@@ -7,7 +7,7 @@
 use super::coordination::empty_command;
 use super::grammar::{self, Sorted, VerbSpec, forms};
 use super::other_tools;
-use crate::command::show::escape::{one_line, printable};
+use crate::command::show::escape::printable;
 use crate::wire::error::Failure;
 
 /// Returns the hint that lists the subcommand's usage lines.
@@ -137,7 +137,7 @@ fn quotes_hint(spec: &VerbSpec) -> String {
 /// because over ssh that would be the node's file.
 pub(super) fn not_a_file(spec: &VerbSpec, name: &[u8]) -> Failure {
     let verb = spec.name;
-    let name = printable(&super::join([name]));
+    let name = super::join_for_hint([name]);
     let message = format!("`{verb}` reads standard input, and does not open files");
     Failure::usage(message, paxos_hint!("redirect the file: {}", "{verb} < {name}"))
 }
@@ -187,7 +187,7 @@ pub(super) fn missing_dashes(spec: &VerbSpec, args: &[Vec<u8>], at: usize) -> Fa
     words.push(b"--");
     words.extend(program.iter().map(Vec::as_slice));
     let verb = spec.name;
-    let line = one_line(&String::from_utf8_lossy(&super::join(words)));
+    let line = super::join_for_hint(words);
     let hint = paxos_hint!(
         "quote an argument that has spaces, or put a program and its flags after --: {}",
         "{verb} {line}"
@@ -214,8 +214,9 @@ pub(super) fn check_dashes(
     }
 
     // `--` is not in the program's position. That is an error, unless `word` cannot be a program.
+    let is_from_client = reader == Reader::Server && before == 0;
     let runs_nothing = operands.len() <= own_count
-        && (reader == Reader::Server || WITHOUT_PROGRAM.iter().any(|flag| sorted.has(flag)));
+        && (is_from_client || WITHOUT_PROGRAM.iter().any(|flag| sorted.has(flag)));
     let is_empty_prefix = word.is_empty() && sorted.has("--prefix");
     let may_be_program = !(word.starts_with(b"-") || is_empty_prefix || runs_nothing);
     if may_be_program {

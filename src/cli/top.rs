@@ -2,8 +2,8 @@
 //! from a report fetched from one node. If that node fails, the view fails over to the next node.
 
 use super::output::{self, Written};
-use super::paxos::input::stdin_chunks;
 use super::paxos::signals::Signals;
+use super::paxos::stdin::{self, Chunks};
 use bytes::Bytes;
 use paxos_ssh_client::endpoint::{AskError, ChannelEvent, NodeEndpoint, OpenEndpoint};
 use paxos_ssh_client::first::{First, first};
@@ -21,7 +21,7 @@ use rustix::process::Signal;
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::Mutex;
 
 /// The timeout for connecting to a node.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -157,7 +157,7 @@ fn read(node: &str, response: &[u8]) -> Result<Report, Failure> {
 /// The local terminal, which stays in raw mode until this value is dropped.
 struct Terminal {
     before: Termios,
-    keys: mpsc::Receiver<Bytes>,
+    keys: Chunks,
     signals: Signals,
 }
 
@@ -172,7 +172,7 @@ impl Terminal {
         let mut raw = before.clone();
         raw.make_raw();
         tcsetattr(io::stdin(), OptionalActions::Now, &raw).map_err(unusable)?;
-        Ok(Terminal { before, keys: stdin_chunks(), signals })
+        Ok(Terminal { before, keys: stdin::bytes(), signals })
     }
 }
 
@@ -194,7 +194,11 @@ impl Screen for Terminal {
                 Signal::WINCH => Input::Resized,
                 _ => Input::End(Ok(Code::Interrupted.exit())),
             },
-            keys = self.keys.recv() => keys.map_or(Input::End(Ok(0)), Input::Keys),
+            keys = self.keys.recv() => match keys {
+                Some(Ok(keys)) => Input::Keys(keys),
+                Some(Err(failure)) => Input::End(Err(failure)),
+                None => Input::End(Ok(0)),
+            },
         }
     }
 

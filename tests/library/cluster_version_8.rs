@@ -22,7 +22,7 @@ use support::disk::owner;
 /// Repeats the first write of the sample, whose request id has been dropped.
 fn assert_late_copy_is_refused(node: &mut StoredNode) {
     let late = node.write_dated("first", ClusterTime(0), put("once", "late"));
-    assert!(matches!(late, Err(RequestError::UnknownOutcome(_))), "{late:?}");
+    assert!(matches!(late, Err(RequestError::TooLate)), "{late:?}");
     let stored = node.driver.store().unwrap().view().get(b"once").unwrap();
     assert_eq!((stored.value, stored.version), (Bytes::from("early"), 1));
 }

@@ -53,6 +53,8 @@ pub enum Behaviour {
     NoQuorum,
     /// Reports that the outcome of a write is unknown.
     Unknown,
+    /// Refuses a write as too late.
+    Late,
     /// Reports that it is overloaded.
     Busy,
     /// Never responds.
@@ -257,6 +259,7 @@ impl FakeNode {
             Behaviour::Unknown => {
                 Err(RequestError::UnknownOutcome("time ran out under way".into()))
             }
+            Behaviour::Late => Err(RequestError::TooLate),
             Behaviour::Busy => Err(RequestError::Busy("4096 writes wait already".into())),
             Behaviour::Silent => std::future::pending().await,
         }

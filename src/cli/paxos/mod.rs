@@ -15,7 +15,7 @@ mod attempts;
 mod backup;
 pub(super) mod child;
 mod follow;
-pub(crate) mod input;
+mod input;
 mod recipes;
 mod register;
 pub(super) mod relay;
@@ -23,6 +23,7 @@ mod retries;
 mod rpc;
 pub(super) mod signals;
 mod sockets;
+pub(crate) mod stdin;
 
 use super::output;
 use crate::backups::write::private_stdout;
@@ -45,7 +46,7 @@ use paxos_ssh_interface::wire::build::Build;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_server::config::report as settings;
 use std::ffi::OsString;
-use std::io::{IsTerminal, Read};
+use std::io::IsTerminal;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
@@ -412,13 +413,8 @@ fn read_value(verb: &mut Verb) -> Result<(), Failure> {
     if !args.reads_stdin() {
         return Ok(());
     }
-    let mut bytes = Vec::new();
-    let limit = args.stdin_bytes_max() as u64 + 1;
-    std::io::stdin().lock().take(limit).read_to_end(&mut bytes).map_err(|error| {
-        let message = format!("cannot read standard input: {error}");
-        Failure::new(Code::Internal, message, "check what is redirected to it")
-    })?;
-    args.set_value(bytes)
+    let chunks = if args.reads_lines() { stdin::lines() } else { stdin::bytes() };
+    args.set_value(stdin::collect(chunks, args.stdin_bytes_max())?)
 }
 
 /// Runs `paxos node --config FILE`.

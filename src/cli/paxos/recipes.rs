@@ -2,8 +2,8 @@
 //! import. They run in the local process on top of the client library, so they can fail over to
 //! another node.
 
-use super::input::{is_stdin_a_file, stdin_chunks};
 use super::signals::Signals;
+use super::stdin::{self, Chunks};
 use crate::backups::read::each_page;
 use crate::output::{self, Written};
 use crate::{exit, from_etcd, lock};
@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use paxos_ssh_client::Client;
 use paxos_ssh_interface::command::words::recipe::{ExitBehavior, Recipe};
 use paxos_ssh_interface::command::words::request::Format;
+use paxos_ssh_interface::files::environment;
 use paxos_ssh_interface::recipes::command::{self, Console, Style};
 use paxos_ssh_interface::recipes::lease::note_of_this_program;
 use paxos_ssh_interface::recipes::transfer::{
@@ -25,7 +26,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::Mutex;
 
 /// A client for commands that retry through outages. It prints a message when an outage starts and
 /// when it ends.
@@ -77,7 +78,7 @@ impl KvClient for RetryingClient {
 /// The standard streams and signals of this process.
 struct Terminal {
     /// Chunks of standard input. The reader thread starts on first use.
-    stdin: Mutex<Option<mpsc::Receiver<Bytes>>>,
+    stdin: Mutex<Option<Chunks>>,
     signals: Mutex<Signals>,
     /// The status that the process should exit with because it received a signal or could not write
     /// to standard output. It is 0 if neither has happened.
@@ -92,7 +93,12 @@ impl Console for Terminal {
     /// Limits the memory for input from a pipe, which may be endless. The byte limit is not enough,
     /// because small keys need several times their size in memory.
     fn import_memory_max(&self) -> Option<usize> {
-        (!is_stdin_a_file()).then_some(512 << 20)
+        (!stdin::is_file()).then_some(512 << 20)
+    }
+
+    /// `watch --prefix PREFIX -- paxos import` passes no input while there are no keys.
+    fn expects_empty_import(&self) -> bool {
+        environment::variable("PAXOS_WATCH_REVISION").is_some()
     }
 
     fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
@@ -108,10 +114,10 @@ impl Console for Terminal {
         })
     }
 
-    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(
-            async move { self.stdin.lock().await.get_or_insert_with(stdin_chunks).recv().await },
-        )
+    fn read(&self) -> BoxFuture<'_, Result<Option<Bytes>, Failure>> {
+        Box::pin(async move {
+            self.stdin.lock().await.get_or_insert_with(stdin::bytes).recv().await.transpose()
+        })
     }
 
     fn save<'a>(&'a self, to: &'a Path, text: Vec<u8>) -> BoxFuture<'a, Result<(), Failure>> {

@@ -15,8 +15,9 @@
 //! reads from the connection, which applies backpressure to the node without extra buffering.
 
 use super::attempts::{self, Printer, SkipReason};
-use super::input::{Input, batch_chunks, feed};
+use super::input::{Input, feed};
 use super::retries::{RetryPeriod, is_inconclusive, random_id, retry_hint};
+use super::stdin;
 use crate::{exit, output};
 use bytes::Bytes;
 use output::Written;
@@ -63,6 +64,8 @@ enum AttemptOutcome {
     Failed(u8, Printer),
     /// The reader of standard output closed the pipe.
     StdoutClosed,
+    /// The rest of a batch could not be read from standard input.
+    Unreadable(Failure),
     /// The connection closed or timed out before an exit status arrived.
     Lost {
         reason: String,
@@ -103,7 +106,7 @@ async fn send_request(
 ) -> Result<u8, Failure> {
     let value = take_value(&mut request.verb);
     let is_batch = request.verb.is_batch();
-    let mut input = is_batch.then(|| Input::Stream(batch_chunks()));
+    let mut input = is_batch.then(|| Input::Stream(stdin::lines()));
     let started = Instant::now();
     let timeout = request.timeout;
     let is_endless = is_batch || request.verb.ignores_timeout();
@@ -296,6 +299,11 @@ impl AttemptErrors {
         match outcome {
             AttemptOutcome::Exit(exit) => return Ok(Some(exit)),
             AttemptOutcome::StdoutClosed => return closed_stdout_result(verb).map(Some),
+            AttemptOutcome::Unreadable(failure) => {
+                let cause = &failure.message;
+                let message = format!("{cause}; earlier lines of the batch may have been applied");
+                return Err(failure.with_message(message));
+            }
             AttemptOutcome::Failed(exit, response) if exit == Code::NoQuorum.exit() => {
                 self.refusal = Some(response);
             }
@@ -486,7 +494,10 @@ async fn relay_streams(
                     return AttemptOutcome::Lost { reason, was_shown: printer.was_shown };
                 }
             },
-            () = &mut feeding, if !fed => fed = true,
+            result = &mut feeding, if !fed => match result {
+                Ok(()) => fed = true,
+                Err(failure) => return AttemptOutcome::Unreadable(failure),
+            },
             () = interrupt() => {
                 if is_stopping {
                     return AttemptOutcome::Exit(Code::Interrupted.exit());

@@ -42,12 +42,18 @@ pub trait Console: Sync {
         None
     }
 
+    /// Returns whether an import may have no input. Normally that means that the program which
+    /// writes the input has failed.
+    fn expects_empty_import(&self) -> bool {
+        false
+    }
+
     /// Writes output, and returns false if the reader has disconnected. `bytes` may be empty: a
     /// streaming command uses an empty write to signal that the stream has started.
     fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool>;
 
     /// Returns the next chunk of standard input, or `None` at the end of the input.
-    fn read(&self) -> BoxFuture<'_, Option<Bytes>>;
+    fn read(&self) -> BoxFuture<'_, Result<Option<Bytes>, Failure>>;
 
     /// Resolves when the command is interrupted.
     fn stopped(&self) -> BoxFuture<'_, ()>;
@@ -228,16 +234,20 @@ async fn hold(
     let token = holder.entry.shown().render(style.format());
     let until_input_ends = async {
         if console.print(token).await {
-            while console.read().await.is_some() {}
+            while console.read().await?.is_some() {}
         }
+        Ok(0)
     };
     let ended = tokio::select! {
         biased;
         lost = holder.keep(cluster) => Err(lost),
         () = console.stopped() => Ok(Code::Interrupted.exit()),
-        () = until_input_ends => Ok(0),
+        ended = until_input_ends => ended.map_err(|failure: Failure| {
+            let message = format!("{}; the lock is held until its TTL has passed", failure.message);
+            failure.with_message(message)
+        }),
     };
-    // If the connection was lost, the client may not have noticed, and may still act as the lock's
+    // If the connection was lost or the input is unreadable, the client may still act as the lock's
     // holder. In that case, do not release the lock. It is freed when its lease expires.
     if ended.is_ok() && !console.is_disconnected() {
         holder.release(cluster, plan.at_least).await?;
@@ -446,7 +456,7 @@ async fn read_import(console: &dyn Console, with_leased: bool) -> Result<Import,
     let mut parser = ImportParser::new(with_leased);
     let memory_max = console.import_memory_max().unwrap_or(usize::MAX);
     let mut bytes = 0;
-    while let Some(chunk) = console.read().await {
+    while let Some(chunk) = console.read().await? {
         bytes += chunk.len();
         if bytes > console.import_bytes_max() {
             let most = console.import_bytes_max() >> 20;
@@ -463,7 +473,12 @@ async fn read_import(console: &dyn Console, with_leased: bool) -> Result<Import,
             return Err(Failure::new(Code::TooLarge, message, hint));
         }
     }
-    on_other_thread(move || parser.finish()).await
+    let import = on_other_thread(move || parser.finish()).await?;
+    if import.is_blank() && !console.expects_empty_import() {
+        let hint = "check that the program that writes the input has succeeded";
+        return Err(Failure::usage("nothing was written: the input is empty", hint));
+    }
+    Ok(import)
 }
 
 /// Runs a parser. In a node's process, it could otherwise block the thread that runs the consensus

@@ -57,6 +57,8 @@ pub struct Import {
     keys: BTreeMap<Bytes, Bytes>,
     /// The number of keys skipped because they had a lease.
     skipped: u64,
+    /// Whether the input had a line that is not blank.
+    has_lines: bool,
 }
 
 /// Parses an export as it arrives, so that bad input is refused at its first bad line. The
@@ -136,6 +138,7 @@ impl ImportParser {
         if line.is_empty() {
             return Ok(());
         }
+        self.import.has_lines = true;
         let parsed = parse_object(line).and_then(|object| self.add(object));
         parsed.map_err(|failure| at(&format!("nothing was written: line {}", self.lines), failure))
     }
@@ -194,6 +197,12 @@ impl Import {
         let mut parser = ImportParser::new(with_leased);
         input.chunks(BATCH_BYTES).try_for_each(|chunk| parser.push(chunk))?;
         parser.finish()
+    }
+
+    /// Returns whether the input was empty or blank. An export without keys is not, because it has
+    /// its first and last lines.
+    pub(super) fn is_blank(&self) -> bool {
+        !self.has_lines
     }
 
     pub fn count(&self) -> u64 {

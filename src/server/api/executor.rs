@@ -43,6 +43,9 @@ pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 const TRY_LATER: &str = "nothing was changed; try again a little later";
 
+const RETRY_WITH_ID: &str = "the request may have been applied, or may still be; to retry safely, \
+    use the same --request-id, on any node";
+
 /// Runs requests.
 #[derive(Debug)]
 pub(super) struct Executor<B> {
@@ -179,12 +182,10 @@ pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
                 Attempt::MemberChange => {
                     "retry the command; it does nothing if the change has already been applied"
                 }
-                _ => {
-                    "the request may have been applied, or may still be; to retry safely, use the \
-                     same --request-id, on any node"
-                }
+                _ => RETRY_WITH_ID,
             },
         ),
+        RequestError::TooLate => Failure::because(Reason::Late, error.to_string(), RETRY_WITH_ID),
         RequestError::Busy(text) => Failure::new(Code::Busy, text, TRY_LATER),
         RequestError::RateLimited => {
             Failure::because(Reason::RateLimited, error.to_string(), TRY_LATER)

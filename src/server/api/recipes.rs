@@ -180,7 +180,7 @@ impl Console for Session<'_> {
         Box::pin(async move { send(self.output, bytes).await.is_ok() })
     }
 
-    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
+    fn read(&self) -> BoxFuture<'_, Result<Option<Bytes>, Failure>> {
         Box::pin(async move {
             let chunk = self.stdin.lock().await.next().await;
             // If the client has disconnected, the input may be truncated. Returning `None` would
@@ -191,7 +191,7 @@ impl Console for Session<'_> {
             if let (Some(import), Some(chunk)) = (&self.import, &chunk) {
                 import.charge(chunk.len()).await;
             }
-            chunk
+            Ok(chunk)
         })
     }
 

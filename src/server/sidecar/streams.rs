@@ -148,8 +148,8 @@ impl Console for SocketConsole<'_> {
         Box::pin(async move { send_all(self.output, self.requests.hold(bytes)).await.is_ok() })
     }
 
-    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(async move { self.stdin.lock().await.next().await })
+    fn read(&self) -> BoxFuture<'_, Result<Option<Bytes>, Failure>> {
+        Box::pin(async move { Ok(self.stdin.lock().await.next().await) })
     }
 
     fn stopped(&self) -> BoxFuture<'_, ()> {
@@ -171,8 +171,8 @@ impl Console for HttpConsole<'_> {
         })
     }
 
-    fn read(&self) -> BoxFuture<'_, Option<Bytes>> {
-        Box::pin(async move { lock(&self.input).take() })
+    fn read(&self) -> BoxFuture<'_, Result<Option<Bytes>, Failure>> {
+        Box::pin(async move { Ok(lock(&self.input).take()) })
     }
 
     fn stopped(&self) -> BoxFuture<'_, ()> {

@@ -2,6 +2,7 @@
 
 mod bench;
 mod cluster_selection;
+mod pipes;
 mod progress;
 mod prompts;
 mod quoting;

@@ -173,8 +173,6 @@ fn json_that_was_quoted_only_once_is_stored_unchanged_or_refused() {
     let texts =
         documents.iter().flat_map(|it| [format!("{it}"), format!("{it:#}").replace('\n', " ")]);
     let texts = Vec::from_iter(texts.enumerate());
-    let batch = texts.iter().flat_map(|(at, text)| format!("put batch/{at} {text}\n").into_bytes());
-    cluster.ssh_input("node1", "paxos batch", &Vec::from_iter(batch)).expect(0);
     let mut refused = 0;
     for (number, text) in &texts {
         // This is the line that `ssh` sends after the shell has removed the quotes.
@@ -183,6 +181,10 @@ fn json_that_was_quoted_only_once_is_stored_unchanged_or_refused() {
             0 => over_ssh(&cluster, line.as_bytes(), b"").code(),
             _ => over_socket(&cluster, line.as_bytes()).into(),
         };
+        // A line that cannot be split ends its batch, so each line needs a batch of its own.
+        let mut batch = Command::new(env!("CARGO_BIN_EXE_paxos"));
+        batch.arg("--socket").arg(cluster.directory("node1").join("paxos.sock")).arg("batch");
+        run(&mut batch, format!("put batch/{number} {text}\n").as_bytes());
         for route in ["line", "batch"] {
             if status == 0 {
                 assert_stored(&client, route, *number, text.as_bytes());

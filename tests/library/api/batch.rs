@@ -1,11 +1,14 @@
 //! Tests `paxos batch`, which reads one request per line from standard input and prints one JSON
 //! response per line. With `--window N`, up to N requests run concurrently.
 
-use super::{EXIT_INTERRUPTED, run_with_input, start_command, wait_for_exit};
+use super::{
+    EXIT_INTERRUPTED, EXIT_UNKNOWN_OUTCOME, EXIT_USAGE, run_with_input, start_command,
+    wait_for_exit,
+};
 use paxos_ssh_server::network::server::session::OutputEvent;
 use serde_json::{Value, json};
 use std::time::Duration;
-use support::fake_node::FakeNode;
+use support::fake_node::{Behaviour, FakeNode};
 
 #[tokio::test]
 async fn every_request_gets_a_response_in_order() {
@@ -72,12 +75,12 @@ async fn invalid_utf8_is_rejected_only_after_a_byte_order_mark() {
     let input = b"\xEF\xBB\xBF# St\xE4dte\r\nput a 1\r\nput b K\xF6ln\r\nget a\r\n";
     let output = run_with_input(&FakeNode::new(), "paxos batch", input).await;
     let responses = output.json_lines();
-    assert_eq!(responses.len(), 3, "a comment may contain any bytes");
+    assert_eq!(responses[0]["ok"], true, "a comment may contain any bytes");
     assert_eq!(responses[1]["error"]["code"], "usage");
     let message = responses[1]["error"]["message"].as_str().unwrap();
     assert!(message.starts_with("line 3 is not UTF-8: byte 8 of the line is 0xF6"), "{message}");
     assert!(message.contains("byte-order mark"), "{message}");
-    assert_eq!((&responses[0]["ok"], &responses[2]["ok"]), (&json!(true), &json!(true)));
+    assert_eq!((output.exit, responses.len()), (EXIT_USAGE, 2));
     for bytes in [&b"put a 1\nput b \xF6\xFF\n"[..], b"put a 1\r\nput b \xF6\xFF\r\n"] {
         let node = FakeNode::new();
         let output = run_with_input(&node, "paxos batch", bytes).await;
@@ -197,24 +200,68 @@ async fn responses_arrive_while_the_input_is_open() {
 }
 
 #[tokio::test]
-async fn an_oversized_line_gets_an_error_and_the_batch_continues() {
+async fn an_endless_line_ends_the_batch_at_the_limit() {
     let node = FakeNode::new();
-    let mut input = b"put a 1\n@long put b ".to_vec();
-    input.resize(input.len() + (3 << 20), b'x');
-    input.extend_from_slice(b"\nput c 3\n");
-    input.resize(input.len() + (3 << 20), b'y');
-    let output = run_with_input(&node, "paxos batch", &input).await;
+    let (mut client, _server) = start_command(&node, "paxos batch");
+    client.push(b"put a 1\n@long put b ").await;
+    client.push(&vec![b'x'; 3 << 20]).await;
+    let output = wait_for_exit(&mut client).await;
     let responses = output.json_lines();
-    assert_eq!(responses.len(), 4);
+    assert_eq!((output.exit, responses.len()), (EXIT_USAGE, 2));
     assert_eq!(
         (&responses[1]["id"], &responses[1]["error"]["code"]),
         (&json!("long"), &json!("too_large"))
     );
-    assert_eq!((&responses[2]["id"], &responses[2]["ok"]), (&json!(3), &json!(true)));
-    assert_eq!(
-        (&responses[3]["id"], &responses[3]["error"]["code"]),
-        (&json!(4), &json!("too_large"))
-    );
+}
+
+/// Combines every way to open a quote with every fault that the first line of a request can have.
+#[tokio::test]
+async fn the_lines_of_a_quoted_value_never_run() {
+    let long_value = "x".repeat(3 << 20);
+    let long_key = format!("put {} ", "k".repeat(5_000));
+    let many_words = format!("put {}", "k ".repeat(20_000));
+    let starts = ["put k ", "@id put k ", "@\x01 put k ", "pot k ", &long_key, &many_words];
+    let quotes = [("'", "'"), ("\"", "\""), ("$'", "'"), ("a'", "'"), ("a=\"", "\""), ("\\", "")];
+    let mut cases =
+        Vec::from_iter(starts.iter().flat_map(|it| quotes.map(|quote| (*it, quote, ""))));
+    cases.extend([("put k ", quotes[0], &*long_value), ("put k ", quotes[1], &*long_value)]);
+    for (start, (open, close), text) in cases {
+        for window in [1, 8] {
+            let node = FakeNode::new();
+            let input = format!("put job 1\n{start}{open}{text}\ndelete job\n{close}\nput z 1\n");
+            let command = format!("paxos batch --window {window}");
+            let output = run_with_input(&node, &command, input.as_bytes()).await;
+            let case = format!("{start:.20}{open}{text:.20} with a window of {window}");
+            assert!(node.value(b"job").is_some(), "{case}");
+            let expected = match node.value(b"k") {
+                Some(value) if value == "\ndelete job\n" => (0, 3),
+                _ => (EXIT_USAGE, 2),
+            };
+            assert_eq!((output.exit, output.json_lines().len()), expected, "{case}");
+            assert_eq!(node.value(b"z").is_some(), output.exit == 0, "{case}");
+        }
+    }
+}
+
+/// A node that has resumed recognizes delayed writes only for a few seconds.
+#[tokio::test]
+async fn a_line_that_is_refused_as_late_ends_the_batch() {
+    for window in [1, 8] {
+        let node = FakeNode::new();
+        node.set_behaviour(Behaviour::Late);
+        let (mut client, _server) = start_command(&node, &format!("paxos batch --window {window}"));
+        client.push("put k v --request-id r\n".repeat(100).as_bytes()).await;
+        let output = wait_for_exit(&mut client).await;
+        let responses = output.json_lines();
+        assert_eq!(output.exit, EXIT_UNKNOWN_OUTCOME, "{}", output.stderr);
+        assert!((1..=window).contains(&responses.len()), "{}", output.text());
+        assert_eq!(node.proposed(), responses.len());
+        assert_eq!(responses[0]["error"]["reason"], "late");
+    }
+    let node = FakeNode::new();
+    node.set_behaviour(Behaviour::Unknown);
+    let output = run_with_input(&node, "paxos batch", b"put a 1\nput b 2\n").await;
+    assert_eq!((output.exit, output.json_lines().len()), (0, 2), "other errors do not end it");
 }
 
 #[tokio::test]

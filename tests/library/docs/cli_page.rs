@@ -54,11 +54,17 @@ fails, the part that it has written is stored.
 The input of `batch` may have Windows line endings. With a byte-order mark, it may be in UTF-16. \
 In a file without that mark, characters of another encoding are stored byte for byte.
 
-If the input of `batch` ends without a line end, the last line may have been cut off. \
-That line is refused if it would delete keys, revoke a lease, compact the history or change the \
-members, unless the local `paxos` command reads a regular file. \
-`batch` then exits with 64, as it does for a wrong encoding and for lines that end with only a \
-carriage return.
+If the input of `batch` or `txn` ends without a line end, the last line may have been cut off. \
+Unless the local `paxos` command reads a regular file, that line is refused if it would delete \
+keys, revoke a lease, compact the history or change the members. \
+So is a comparison on the last line of a transaction that deletes keys. \
+A transaction in JSON needs no line end.
+
+A batch ends with 64 at such a line, and at a line that is too long or has invalid quotes, \
+encoding or line endings. The lines after it do not run. Only single quotes can span lines.
+
+If the local `paxos` command cannot read its input, it exits with 1. \
+`lock` and `elect` then leave the lock to expire.
 
 ";
 
@@ -301,7 +307,7 @@ fn write_json(page: &mut String) {
         "\n## JSON\n\n`-o json` prints one object on a line. `ok` says whether the request \
          succeeded; if not, `error` has the code, a message and a hint. Some errors also have a \
          `reason`, which names a special case of the code: `replaced`, \
-         `rate_limited` or `behind`. Durations end in `_seconds`, ids are strings. \
+         `rate_limited`, `behind` or `late`. Durations end in `_seconds`, ids are strings. \
          A key or value that is not UTF-8 appears as `key_base64` or `value_base64`. \
          Fields may be added.\n\n```text\n",
     );

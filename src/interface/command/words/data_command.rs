@@ -6,9 +6,10 @@
 use super::data;
 use super::grammar::Sorted;
 use super::keys::REQUEST_ID;
-use super::operands::{Arguments, large_value, parse_id};
+use super::operands::{Arguments, large_value, operand, parse_id};
 use super::recipe::RequestOrRecipe;
-use super::txn::{TXN_TEXT_BYTES_MAX, text_too_large};
+use super::txn::{TXN_TEXT_BYTES_MAX, check_last_line, text_too_large};
+use crate::files::encoding::line_feed;
 use crate::wire::client_request::{ClientRequest, Detail, Kind, Request, Scan};
 use crate::wire::error::Failure;
 use bytes::Bytes;
@@ -68,6 +69,11 @@ impl DataCommand {
         self.reads_stdin
     }
 
+    /// Returns whether the input consists of lines, as opposed to being a value.
+    pub fn reads_lines(&self) -> bool {
+        self.kind() == Kind::Txn
+    }
+
     /// Returns the maximum size of standard input for this request.
     pub fn stdin_bytes_max(&self) -> usize {
         if self.kind() == Kind::Txn { TXN_TEXT_BYTES_MAX } else { LARGE_VALUE_BYTES_MAX }
@@ -94,6 +100,9 @@ impl DataCommand {
         if let RequestOrRecipe::Request(request) = (data::verb(self.kind()).parse)(&args)? {
             self.client_request.request = request;
         }
+        if let Request::Txn { txn, .. } = &self.client_request.request {
+            check_last_line(operand(&self.sorted, 0), txn)?;
+        }
         self.reads_stdin = false;
         Ok(())
     }
@@ -106,7 +115,13 @@ impl DataCommand {
     /// literal value `-`, because the node would take that argument as an instruction to read
     /// standard input.
     pub fn take_value(&mut self, fits: impl Fn(&[u8]) -> bool) -> Option<Bytes> {
+        let reads_lines = self.reads_lines();
         let value = self.value_mut().filter(|value| **value == STDIN || !fits(value))?;
+        // The text is complete, but the node can tell that only from a line end.
+        let ending = line_feed(value);
+        if reads_lines && !value.ends_with(ending) {
+            value.extend_from_slice(ending);
+        }
         Some(std::mem::replace(value, STDIN.to_vec()).into())
     }
 }

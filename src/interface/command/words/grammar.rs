@@ -215,12 +215,13 @@ const LAST_VERBS: &[VerbSpec] = &[
                   Blank lines and lines that start with # are skipped. Responses are printed in\n\
                   input order, each with an \"id\" (the ID, or the line number). Concurrent\n\
                   requests may take effect in any order.\n\
-                  Input that starts with a byte-order mark is decoded, and lines with invalid\n\
-                  encoding are refused. Other input may contain any bytes.\n\
+                  Input that starts with a byte-order mark is decoded as text. Other input may\n\
+                  contain any bytes.\n\
                   A last line without a line end may have been cut off, so it removes nothing,\n\
                   unless the local command reads a regular file.\n\
                   Exit status 0 if every line got a whole response, even one with an error.\n\
-                  It is 64 if the encoding or a line ending made a line fail.",
+                  A line with invalid quotes, encoding or line endings ends the batch with 64, \
+                  and\nso does one that is too long. A delayed write ends it with 74.",
     },
     VerbSpec {
         name: "leader",

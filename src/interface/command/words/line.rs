@@ -173,6 +173,16 @@ pub fn parse_batch_entry(
     Some((id, parse_batch_request(rest, timeout)))
 }
 
+/// Returns whether a line of a batch can be split into words. If it cannot, a quote may continue on
+/// the following lines, so they must not run as requests.
+pub fn can_split(line: &[u8]) -> bool {
+    let mut line = super::trim_line(line.strip_prefix(BOM).unwrap_or(line));
+    if line.starts_with(b"@") {
+        line = &line[line.iter().position(u8::is_ascii_whitespace).unwrap_or(line.len())..];
+    }
+    super::split_words(line, false, WORDS_MAX).is_ok_and(|words| words.len() <= WORDS_MAX)
+}
+
 fn split_error(error: WordsError) -> Failure {
     Failure::usage(format!("cannot parse the line: {error}"), error.hint_for_line())
 }

@@ -36,7 +36,9 @@ pub(super) const TXN: VerbSpec = VerbSpec {
               \x20 else get KEY\n\
               If all comparisons are true, the \"then\" lines are applied in one revision.\n\
               Otherwise the \"else\" lines are applied, and the exit status is 3.\n\
-              A transaction can have at most 128 lines of each kind.",
+              A transaction can have at most 128 lines of each kind. Unless the local\n\
+              command reads a regular file, a last line that decides what is deleted must\n\
+              have a line end.",
 };
 
 const COMPARES: &str =
@@ -63,7 +65,7 @@ fn parse_text(input: &[u8]) -> Result<Txn, Failure> {
         return Err(text_too_large(&input.len().to_string()));
     }
     let text = encoding::decode_if_marked(input).map_err(encoding_failure)?;
-    if text.trim_ascii_start().starts_with(b"{") {
+    if is_json(&text) {
         return txn_json::parse(&text);
     }
     let mut txn = Txn::default();
@@ -77,6 +79,43 @@ fn parse_text(input: &[u8]) -> Result<Txn, Failure> {
         ));
     }
     Ok(txn)
+}
+
+/// Refuses piped text whose last line has no line end, if that line decides what is deleted. A JSON
+/// transaction needs no line end, because it is invalid if it is cut off.
+pub(super) fn check_last_line(input: &[u8], txn: &Txn) -> Result<(), Failure> {
+    if !deletes(txn) {
+        return Ok(());
+    }
+    let text = encoding::decode_if_marked(input).map_err(encoding_failure)?;
+    if is_json(&text) {
+        return Ok(());
+    }
+    let mut last = Txn::default();
+    add_line(&mut last, text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default())?;
+    if deletes(&last) || !last.compares.is_empty() { Err(unterminated_removal()) } else { Ok(()) }
+}
+
+fn is_json(text: &[u8]) -> bool {
+    text.trim_ascii_start().starts_with(b"{")
+}
+
+/// Returns whether either branch of a transaction deletes keys.
+pub fn deletes(txn: &Txn) -> bool {
+    txn.then.iter().chain(&txn.otherwise).any(|operation| match operation {
+        Op::Delete { .. } => true,
+        Op::Txn(nested) => deletes(nested),
+        Op::Put { .. } | Op::Get(_) => false,
+    })
+}
+
+/// Returns the error for a removal on the last line of a batch or a transaction, if that line has
+/// no line end.
+pub fn unterminated_removal() -> Failure {
+    Failure::usage(
+        "the last line has no line end, so it may have been cut off; it removed nothing",
+        "end the line with a line feed, and check that the program that wrote it succeeded",
+    )
 }
 
 /// Prefixes the failure's message with a location, such as a line number.

@@ -16,16 +16,20 @@ pub enum Reason {
     RateLimited,
     /// The node refused a watch's poll for events, because it has fallen behind another node.
     Behind,
+    /// The store refused a write that may have been delayed for longer than request ids are kept.
+    Late,
 }
 
 impl Reason {
-    pub(super) const ALL: [Reason; 3] = [Reason::Replaced, Reason::RateLimited, Reason::Behind];
+    pub(super) const ALL: [Reason; 4] =
+        [Reason::Replaced, Reason::RateLimited, Reason::Behind, Reason::Late];
 
     pub fn code(self) -> Code {
         match self {
             Reason::Replaced => Code::Compacted,
             Reason::RateLimited => Code::Busy,
             Reason::Behind => Code::NoQuorum,
+            Reason::Late => Code::UnknownOutcome,
         }
     }
 
@@ -35,6 +39,7 @@ impl Reason {
             Reason::Replaced => "the cluster was replaced by a restore or a new deployment",
             Reason::RateLimited => "this user writes more than its rate allows (paxos_limits)",
             Reason::Behind => "this node has fallen behind the cluster",
+            Reason::Late => "delayed for longer than the cluster keeps request ids",
         }
     }
 
@@ -43,6 +48,7 @@ impl Reason {
             Reason::Replaced => "replaced",
             Reason::RateLimited => "rate_limited",
             Reason::Behind => "behind",
+            Reason::Late => "late",
         }
     }
 

@@ -8,9 +8,11 @@ use crate::api::node::Backend;
 use paxos_ssh_interface::command::show::answer::LineId;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::request::{self, LINE_BYTES_MAX, Verb};
-use paxos_ssh_interface::command::words::txn::{at, encoding_failure};
+use paxos_ssh_interface::command::words::txn::{
+    at, deletes, encoding_failure, unterminated_removal,
+};
 use paxos_ssh_interface::files::encoding;
-use paxos_ssh_interface::wire::client_request::{Op, Request, Txn};
+use paxos_ssh_interface::wire::client_request::Request;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
@@ -33,8 +35,8 @@ pub(super) struct Job {
     pub(super) read: Option<Vec<u8>>,
     /// The approximate memory used by the line and its parsed request.
     pub(super) bytes: usize,
-    /// Set if the line shows that the input is damaged or in the wrong format. The batch then exits
-    /// with this error, because its responses cannot account for all that the user meant to run.
+    /// Set if the line shows that the input is damaged or in the wrong format. The batch then ends
+    /// with this error, because the following lines may not be what the user meant to run.
     pub(super) input_failure: Option<Box<Failure>>,
 }
 
@@ -58,7 +60,7 @@ impl Job {
         let id = id.map_or(LineId::Number(line.number), LineId::Given);
         let mut input_failure = None;
         if let Err(failure) = check_input(&line, &request) {
-            let context = format!("line {} was not run", line.number);
+            let context = format!("line {} was not run, and ends the batch", line.number);
             input_failure = Some(Box::new(at(&context, failure.clone())));
             request = Err(failure);
         } else if let Ok(ParsedCommand { verb: Verb::Data(args), .. }) = &request
@@ -80,7 +82,8 @@ impl Job {
     }
 }
 
-/// Rejects a line that has the wrong encoding or line endings, and a removal that may be cut off.
+/// Rejects a line that has the wrong encoding or line endings, a line that cannot be split into
+/// words, and a removal that may be cut off.
 fn check_input(line: &InputLine, request: &Result<ParsedCommand, Failure>) -> Result<(), Failure> {
     encoding::check_start(&line.bytes).map_err(encoding_failure)?;
     if line.is_text
@@ -100,10 +103,10 @@ fn check_input(line: &InputLine, request: &Result<ParsedCommand, Failure>) -> Re
         }
         // A missing quote may have swallowed other requests, or the input may have been cut off.
         Err(failure) if line.has_quoted_feeds || line.is_unterminated => Err(failure.clone()),
-        Ok(command) if line.is_unterminated && removes(&command.verb) => Err(Failure::usage(
-            "the last line has no line end, so it may have been cut off; nothing was removed",
-            "end the line with a line feed, and check that the program that wrote it succeeded",
-        )),
+        Err(failure) if line.is_truncated || !line::can_split(&line.bytes) => Err(failure.clone()),
+        Ok(command) if line.is_unterminated && removes(&command.verb) => {
+            Err(unterminated_removal())
+        }
         _ => Ok(()),
     }
 }
@@ -129,12 +132,4 @@ fn removes(verb: &Verb) -> bool {
         },
         other => matches!(other, Verb::ChangeMembers(_)),
     }
-}
-
-fn deletes(txn: &Txn) -> bool {
-    txn.then.iter().chain(&txn.otherwise).any(|operation| match operation {
-        Op::Delete { .. } => true,
-        Op::Txn(nested) => deletes(nested),
-        Op::Put { .. } | Op::Get(_) => false,
-    })
 }

@@ -29,6 +29,8 @@ pub(crate) struct InputLine {
 pub(crate) struct Lines {
     /// The length above which a line is truncated.
     bytes_max: usize,
+    /// Whether such a line ends the input, instead of being skipped up to its line feed.
+    ends_at_limit: bool,
     decoder: Decoder,
     ends: LineEnds,
     buffer: Vec<u8>,
@@ -46,8 +48,10 @@ pub(crate) struct Lines {
 }
 
 impl Lines {
+    /// Creates a splitter that returns an overlong line as soon as it exceeds the limit, because
+    /// that line may be endless. It is the last line.
     pub(super) fn new(raw: bool) -> Lines {
-        Lines::with_limit(raw, LINE_BYTES_MAX)
+        Lines { ends_at_limit: true, ..Lines::with_limit(raw, LINE_BYTES_MAX) }
     }
 
     pub(crate) fn with_limit(raw: bool, bytes_max: usize) -> Lines {
@@ -101,6 +105,12 @@ impl Lines {
         if self.is_truncated {
             self.buffer.drain(self.consumed + HEAD_BYTES..self.searched);
             self.searched = self.consumed + HEAD_BYTES;
+            if self.ends_at_limit {
+                self.buffer.truncate(self.searched);
+                self.buffer.push(b'\n');
+                self.ends.close_quote();
+                self.has_ended = true;
+            }
         }
     }
 
@@ -131,7 +141,7 @@ mod tests {
         let lengths = [3, 0, most, most + 1, 5, most + 99_999];
         let input = lengths.map(|length| vec![b'x'; length]).join(&b'\n');
         for chunk_bytes in [1000, most, input.len()] {
-            let mut lines = Lines::new(false);
+            let mut lines = Lines::with_limit(false, most);
             let mut got = Vec::new();
             for chunk in input.chunks(chunk_bytes) {
                 lines.push(chunk);

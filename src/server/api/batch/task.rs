@@ -18,7 +18,7 @@ use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::request::Verb;
 use paxos_ssh_interface::wire::client_request::{Request, Scan};
-use paxos_ssh_interface::wire::error::Failure;
+use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, Instant};
 
 impl<B: Backend> Batch<B> {
@@ -200,7 +200,8 @@ impl<B: Backend> Batch<B> {
         };
         let message = format!("a list is incomplete: {}", failure.message);
         let hint = "list again, or continue after its last key with --after";
-        self.fail(Failure::new(failure.code, message, hint));
+        // The list's own code could mean that nothing was changed, but other lines may write.
+        self.fail(Failure::new(Code::Internal, message, hint));
         Ok(PARTIAL_END.to_vec())
     }
 }

@@ -22,7 +22,7 @@ use paxos_ssh_interface::command::words::line::ParsedCommand;
 use paxos_ssh_interface::command::words::request::Verb;
 use paxos_ssh_interface::recipes::remainder;
 use paxos_ssh_interface::wire::client_request::{At, Request};
-use paxos_ssh_interface::wire::error::Failure;
+use paxos_ssh_interface::wire::error::{Code, Failure, Reason};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -67,6 +67,8 @@ pub(super) struct Deferred {
 #[derive(Default)]
 pub(super) struct Window {
     entries: VecDeque<Entry>,
+    /// The maximum number of entries. It is 0 once the batch has been stopped.
+    capacity: usize,
     /// The ticket of the first entry.
     ticket: u64,
     /// The total size of the requests in `entries`. `unsent_bytes` is the total size of their
@@ -100,9 +102,29 @@ impl Window {
         Some(entry)
     }
 
+    /// Starts no further lines. The batch exits with `failure` after the responses to the lines
+    /// that have started.
+    fn stop(&mut self, failure: Failure) {
+        self.capacity = 0;
+        self.has_ended = true;
+        self.failure = Some(failure);
+    }
+
     pub(super) fn is_finished(&self) -> bool {
         self.has_ended && self.entries.is_empty()
     }
+}
+
+/// Returns the error that ends a batch after a line was refused as late. The lines behind it are
+/// just as old, but after a few seconds the node could no longer tell.
+#[cold]
+fn stopped_as_late() -> Failure {
+    Failure::new(
+        Code::UnknownOutcome,
+        "the batch may have been delayed for longer than the cluster keeps request ids, so the \
+         lines without a response were not run",
+        "unless you have already sent these lines to another node, send them again",
+    )
 }
 
 /// The state shared by all requests of one batch.
@@ -137,7 +159,11 @@ impl<B: Backend> Batch<B> {
             options,
             output: output.clone(),
             lists: Semaphore::new(LISTS_MAX),
-            window: Mutex::new(Window { held: output.holder().hold(0), ..Window::default() }),
+            window: Mutex::new(Window {
+                capacity: options.window,
+                held: output.holder().hold(0),
+                ..Window::default()
+            }),
             to_reader: Notify::new(),
             to_runner: Notify::new(),
             to_writer: Notify::new(),
@@ -155,7 +181,7 @@ impl<B: Backend> Batch<B> {
         let window = &mut *self.lock();
         window.has_more = true;
         let bytes = window.line_bytes.max(window.unsent_bytes);
-        window.entries.len() < self.options.window
+        window.entries.len() < window.capacity
             && !window.is_writing
             && window.deferred.is_none()
             && !load::is_full(bytes, self.output.holder())
@@ -171,9 +197,6 @@ impl<B: Backend> Batch<B> {
     /// Starts a line's request. `has_more` says whether further lines may be waiting.
     pub(super) fn begin(self: &Arc<Self>, job: Job, has_more: bool) {
         let Job { id, request, read, bytes, input_failure } = job;
-        if let Some(failure) = input_failure {
-            self.fail(*failure);
-        }
         let _held = (bytes > SMALL_BYTES).then(|| self.output.holder().hold(bytes));
         let enter = |call| {
             let is_done = false;
@@ -195,7 +218,13 @@ impl<B: Backend> Batch<B> {
                 self.lock().deferred = Some(Box::new(Deferred { ticket, line }));
                 self.to_runner.notify_one();
             }
-            Err(failure) => self.complete(enter(None), Err(failure)),
+            Err(failure) => {
+                let ticket = enter(None);
+                if let Some(failure) = input_failure {
+                    self.lock().stop(*failure);
+                }
+                self.complete(ticket, Err(failure));
+            }
         }
     }
 
@@ -269,6 +298,10 @@ impl<B: Backend> Batch<B> {
     /// Completes a request. Does nothing if the request has already timed out.
     pub(super) fn complete(&self, ticket: u64, result: Result<CommandResult, Failure>) {
         let window = &mut *self.lock();
+        if let Err(Failure { reason: Some(Reason::Late), .. }) = &result {
+            window.stop(stopped_as_late());
+            self.to_writer.notify_one();
+        }
         // A response may bypass the writer only if the writer has nothing else to do.
         let is_alone = window.entries.len() == 1
             && !(window.has_more || window.has_ended || window.is_writing);

@@ -479,7 +479,7 @@ impl ProposalQueue {
         applied.publish();
         for (reply, outcome) in self.completed.drain(..) {
             reply(match outcome {
-                Outcome::Refused(Refusal::TooLate) => Err(RequestError::too_late()),
+                Outcome::Refused(Refusal::TooLate) => Err(RequestError::TooLate),
                 outcome => Ok(outcome),
             });
         }

@@ -48,6 +48,8 @@ pub enum RequestError {
     NoQuorum(String),
     /// The request was in flight when its deadline passed. It may have been applied.
     UnknownOutcome(String),
+    /// The store refused the write as too late. Another attempt with its id may have been applied.
+    TooLate,
     /// The node is overloaded or a limit was reached. The request was definitely not applied.
     Busy(String),
     /// The user's rate limit refused the write. It was definitely not applied.
@@ -110,13 +112,6 @@ impl RequestError {
         ))
     }
 
-    /// Builds the error for a write that the store has refused as too late.
-    pub(crate) fn too_late() -> RequestError {
-        let why = "the write may have been delayed for longer than the cluster keeps request ids; \
-            this attempt was not applied, but another with the same id may have been";
-        RequestError::UnknownOutcome(why.to_owned())
-    }
-
     /// Builds the error for when the driver's queue is full.
     pub(crate) fn inbox_full() -> RequestError {
         let why = "this node's request queue is full; nothing was applied: try again shortly";
@@ -145,6 +140,12 @@ impl fmt::Display for RequestError {
                 let words = Reason::RateLimited.words();
                 write!(f, "{words}; nothing was written: write less, or raise --timeout")
             }
+            RequestError::TooLate => write!(
+                f,
+                "the write may have been {}; this attempt was not applied, but another with the \
+                 same id may have been",
+                Reason::Late.words()
+            ),
             RequestError::Behind => f.write_str(Reason::Behind.words()),
             RequestError::NoSpace { message, hint: Some(hint) } => write!(f, "{message}; {hint}"),
         }

@@ -37,7 +37,8 @@ fn check(seed: u64, roles: NodeRoles, delay: LongDelay, trace: &Trace) {
     let store = world.nodes[&NodeId(2)].store().expect("the node is a learner");
     assert!(store.view().get(b"c-delayed").is_some(), "no copy was applied");
     if matches!(delay.place, Place::Network | Place::Socket) {
-        let is_unknown = matches!(response, Some(Err(RequestError::UnknownOutcome(_))));
+        let is_unknown =
+            matches!(response, Some(Err(RequestError::UnknownOutcome(_) | RequestError::TooLate)));
         assert!(is_unknown, "{delay:?} at {roles:?} ended with {response:?}");
     }
     let fresh = world.write_with_id(NODE, "fresh");

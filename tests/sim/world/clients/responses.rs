@@ -45,9 +45,9 @@ impl<T: Send + 'static> Attempt<T> {
             Some(Ok(response)) => Attempt::Succeeded(response),
             Some(Err(RequestError::NoSpace { .. })) => Attempt::Full,
             Some(Err(RequestError::Busy(why))) if why.contains("store_bytes_max") => Attempt::Full,
-            Some(Err(RequestError::UnknownOutcome(_) | RequestError::Internal(_))) => {
-                Attempt::Unknown
-            }
+            Some(Err(
+                RequestError::UnknownOutcome(_) | RequestError::TooLate | RequestError::Internal(_),
+            )) => Attempt::Unknown,
             Some(Err(_)) => Attempt::Refused,
             // The node crashed and dropped the reply callback.
             None if pending.is_finished() => Attempt::Unknown,

@@ -180,8 +180,8 @@ impl Client {
     /// client, the import slows down and may take longer than the client's timeout.
     ///
     /// # Errors
-    /// After [`Error::Invalid`] or [`Error::Denied`], nothing was written. After other errors, some
-    /// keys may have been written, and it is safe to repeat the import.
+    /// After [`Error::Other`], some keys may have been written, and it is safe to repeat the
+    /// import. After any other error, nothing was written.
     pub async fn import(&self, lines: &[u8]) -> Result<u64, Error> {
         let import = Import::parse(lines, false)?;
         import.write(self).await?;

@@ -142,10 +142,6 @@ fn incomplete(failure: Failure, advice: String) -> Failure {
 /// keys.
 fn incomplete_copy(command: &str, failure: Failure, advice: String) -> Failure {
     let Failure { code, message, hint, .. } = failure;
-    // `NoQuorum` and `Busy` tell the caller that nothing was changed. Some keys have already been
-    // written, so report `UnknownOutcome` instead.
-    let is_transient = matches!(code, Code::NoQuorum | Code::Busy);
-    let code = if is_transient { Code::UnknownOutcome } else { code };
     Failure::new(code, format!("the {command} is incomplete: {message} ({hint})"), advice)
 }
 

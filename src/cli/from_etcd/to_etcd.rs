@@ -13,6 +13,7 @@ use paxos_ssh_interface::command::show::escape::{one_line, printable, visible};
 use paxos_ssh_interface::command::show::fields::Fields;
 use paxos_ssh_interface::command::show::usage::size;
 use paxos_ssh_interface::command::words::recipe::EtcdSource;
+use paxos_ssh_interface::recipes::tracked::Tracked;
 use paxos_ssh_interface::recipes::watch::Pages;
 use paxos_ssh_interface::recipes::{KvClient, txn};
 use paxos_ssh_interface::wire::client_request::{Item, KeyRange, TXN_OPERATIONS_MAX, Txn};
@@ -285,7 +286,7 @@ async fn check_unchanged(
 }
 
 pub(crate) async fn export(
-    cluster: &dyn KvClient,
+    cluster: &Tracked<'_>,
     plan: &EtcdSource,
 ) -> Result<CommandResult, Failure> {
     let etcd = Source::open(cluster, plan).await?;
@@ -298,6 +299,7 @@ pub(crate) async fn export(
     let incomplete = |failure| {
         super::incomplete_copy("export", failure, format!("to start over, {}", delete_advice(plan)))
     };
+    cluster.record_write();
     let leased = copy(cluster, &etcd, revision).await.map_err(incomplete)?;
     let (keys, etcd_revision) = compare(cluster, &etcd, revision).await.map_err(incomplete)?;
     check_unchanged(cluster, plan, revision, keys).await.map_err(incomplete)?;

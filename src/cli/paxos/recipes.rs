@@ -10,11 +10,13 @@ use crate::{exit, from_etcd, lock};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use paxos_ssh_client::Client;
+use paxos_ssh_interface::command::show::answer::CommandResult;
 use paxos_ssh_interface::command::words::recipe::{ExitBehavior, Recipe};
 use paxos_ssh_interface::command::words::request::Format;
 use paxos_ssh_interface::files::environment;
 use paxos_ssh_interface::recipes::command::{self, Console, Style};
 use paxos_ssh_interface::recipes::lease::note_of_this_program;
+use paxos_ssh_interface::recipes::tracked::Tracked;
 use paxos_ssh_interface::recipes::transfer::{
     EXPORT_BEGIN, EXPORT_END, export_lines, no_match_hint,
 };
@@ -175,15 +177,15 @@ pub(super) fn run(
             }
             Recipe::Register(plan) => return Box::pin(super::register::run(&client, plan)).await,
             Recipe::Follow(plan) => return Box::pin(super::follow::run(&client, plan)).await,
+            Recipe::FromEtcd(etcd) => {
+                let tracked = &Tracked::new(&client);
+                return migrate(tracked, Box::pin(from_etcd::import(tracked, etcd)), format).await;
+            }
+            Recipe::ToEtcd(etcd) => {
+                let tracked = &Tracked::new(&client);
+                return migrate(tracked, Box::pin(from_etcd::export(tracked, etcd)), format).await;
+            }
             _ => {}
-        }
-        if let Recipe::FromEtcd(etcd) | Recipe::ToEtcd(etcd) = recipe {
-            let shown = match recipe {
-                Recipe::ToEtcd(_) => Box::pin(from_etcd::export(&client, etcd)).await?,
-                _ => Box::pin(from_etcd::import(&client, etcd)).await?,
-            };
-            let is_written = output::stdout(&shown.render(format)) != Written::Failed;
-            return Ok(if is_written { 0 } else { Code::Internal.exit() });
         }
         let signals = Mutex::new(Signals::terminating()?);
         let terminal = Terminal { stdin: Mutex::default(), signals, exit: AtomicU8::new(0) };
@@ -205,6 +207,24 @@ pub(super) fn run(
         }
         Ok(exit)
     })
+}
+
+/// Runs a copy from or to etcd, whose requests go through `tracked`, and returns the exit status.
+async fn migrate(
+    tracked: &Tracked<'_>,
+    copying: impl Future<Output = Result<CommandResult, Failure>>,
+    format: Format,
+) -> Result<u8, Failure> {
+    let mut signals = Signals::terminating()?;
+    let shown = tokio::select! {
+        biased;
+        signal = signals.next() => {
+            tracked.interrupted("repeat the command; it reports what must be deleted first")?;
+            return Ok(exit::by_signal(signal.as_raw()));
+        }
+        copied = copying => copied.map_err(|it| tracked.report(it, |it| it.hint.clone()))?,
+    };
+    Ok(output::print_response(&shown, format))
 }
 
 /// Runs `export --from FILE`, which needs no cluster.

@@ -6,6 +6,7 @@ use super::lock::{HeldLock, QueueEntry};
 use super::observer::Observer;
 use super::prune::prune;
 use super::queue::{Queue, explained};
+use super::tracked::{REPEAT, Tracked, after_write, repeat_to_finish};
 use super::transfer::no_match_hint;
 use super::transfer::{EXPORT_BEGIN, EXPORT_END, Import, ImportParser, export_lines};
 use super::watch::{Batch, Pages, Watching};
@@ -15,6 +16,7 @@ use crate::command::show::coordination::{event_fields, event_row, event_type};
 use crate::command::show::escape::visible_value;
 use crate::command::show::fields::Fields;
 use crate::command::words::recipe::{HoldPlan, LockPlan, Recipe, WatchPlan};
+use crate::command::words::txn::at;
 use crate::command::words::verb::Format;
 use crate::wire::client_request::{KeyRange, LeaseId};
 use crate::wire::error::{Code, Failure};
@@ -137,9 +139,10 @@ async fn dispatch(
     style: Style,
     console: &dyn Console,
 ) -> Result<u8, Failure> {
-    let interrupted = Ok(Code::Interrupted.exit());
+    let tracked = Tracked::new(cluster);
     let mut exit = 0;
     let running = async {
+        let cluster = &tracked;
         let shown = match recipe {
             Recipe::Watch(plan) => return watch(cluster, plan, style, console).await,
             Recipe::History(plan) => return history::print(cluster, plan, style, console).await,
@@ -155,7 +158,7 @@ async fn dispatch(
                 return export(cluster, prefix, *revision, style, console).await;
             }
             Recipe::Import { with_leased } => {
-                read_import(console, *with_leased).await?.write(cluster).await?
+                read_import(console, *with_leased).await?.write_keys(cluster).await?
             }
             Recipe::Follow(_) | Recipe::Register(_) => {
                 return Err(local_only("cannot run commands"));
@@ -175,8 +178,8 @@ async fn dispatch(
         console.print(shown.render(style.format())).await;
         Ok(())
     };
-    // The lock recipes handle an interrupt themselves, because they must leave the lock's queue.
-    // Any other recipe is simply dropped.
+    // The lock recipes handle errors and interrupts themselves, because they must leave the lock's
+    // queue. Any other recipe is simply dropped.
     match recipe {
         Recipe::Hold(plan) if plan.command.is_empty() => hold(cluster, plan, style, console).await,
         Recipe::Hold(_) => Err(local_only("cannot run commands")),
@@ -185,12 +188,15 @@ async fn dispatch(
                 console.print(shown.render(style.format())).await;
                 Ok(0)
             }
-            None => interrupted,
+            None => Ok(Code::Interrupted.exit()),
         },
         _ => tokio::select! {
             biased;
-            () = console.stopped() => interrupted,
-            ended = running => ended.map(|()| exit),
+            () = console.stopped() => tracked.interrupted(REPEAT),
+            ended = running => match ended {
+                Ok(()) => Ok(exit),
+                Err(failure) => Err(tracked.report(failure, repeat_to_finish)),
+            },
         },
     }
 }
@@ -200,7 +206,8 @@ fn local_only(what: &str) -> Failure {
     Failure::usage(format!("a node {what} for its clients"), hint)
 }
 
-/// Acquires a lock with a lease supplied by the client. Returns `None` if `stop` completes first.
+/// Acquires a lock with a lease supplied by the client. Returns `None` if `stop` completes before
+/// the lock is acquired.
 pub async fn take(
     cluster: &dyn KvClient,
     plan: &LockPlan,
@@ -216,7 +223,13 @@ pub async fn take(
     match taken {
         Some(Ok(())) => Ok(Some(entry.shown())),
         Some(Err(failure)) => Err(explained(cluster, plan, failure).await),
-        None => entry.leave(cluster).await.map(|_acquired| None),
+        // A key that has reached the front of the queue stays there.
+        None if entry.leave(cluster).await? => {
+            let message = "interrupted, but the lock had already been acquired";
+            let hint = paxos_hint!("to release it, revoke its lease: {}", "lease revoke {lease}");
+            Err(Failure::new(Code::UnknownOutcome, message, hint))
+        }
+        None => Ok(None),
     }
 }
 
@@ -250,7 +263,10 @@ async fn hold(
     // If the connection was lost or the input is unreadable, the client may still act as the lock's
     // holder. In that case, do not release the lock. It is freed when its lease expires.
     if ended.is_ok() && !console.is_disconnected() {
-        holder.release(cluster, plan.at_least).await?;
+        holder.release(cluster, plan.at_least).await.map_err(|failure| {
+            let failure = at("the lock was acquired, but could not be released", failure);
+            after_write(&failure, "wait until its TTL has passed, which frees the lock")
+        })?;
     }
     ended
 }

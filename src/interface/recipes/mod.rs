@@ -21,6 +21,7 @@
 //! * [`remainder`] fetches the rest of a truncated response, using [`txn_results`] for a
 //!   transaction.
 //! * [`paced`] lets a recipe wait and continue when one of its writes is refused by a rate limit.
+//! * [`tracked`] corrects the error of a recipe that fails after it has written.
 //! * [`origin`] detects that a different cluster now runs at the same addresses, for example after
 //!   a restore.
 //! * [`command`] connects a recipe to a command's standard input and output.
@@ -42,6 +43,7 @@ mod prune;
 pub mod queue;
 pub mod register;
 pub mod remainder;
+pub mod tracked;
 pub mod transfer;
 pub mod txn_results;
 mod undo;

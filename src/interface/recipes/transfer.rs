@@ -6,6 +6,7 @@
 //! truncated export, and still accept filtered and handwritten files, which have neither line.
 
 use super::paced::Paced;
+use super::tracked::{Tracked, repeat_to_finish};
 use super::{KvClient, txn};
 use crate::command::show::answer::CommandResult;
 use crate::command::show::coordination::item_fields;
@@ -225,12 +226,19 @@ impl Import {
         })
     }
 
+    /// Writes the keys for a library call. A failure after the first write is an unknown outcome.
+    pub async fn write(&self, cluster: &dyn KvClient) -> Result<(), Failure> {
+        let tracked = Tracked::new(cluster);
+        let written = self.write_keys(&tracked).await;
+        written.map(drop).map_err(|failure| tracked.report(failure, repeat_to_finish))
+    }
+
     /// Checks the write permission for all keys, then writes them.
-    pub async fn write(&self, cluster: &dyn KvClient) -> Result<CommandResult, Failure> {
+    pub(super) async fn write_keys(&self, cluster: &Tracked<'_>) -> Result<CommandResult, Failure> {
         let cluster = &Paced::new(cluster);
         let checks = self.batches().map(|batch| check_permissions(cluster, batch));
         let checked = cluster.run_all(checks, drop).await;
-        checked.map_err(|failure| self.stopped(0, failure))?;
+        checked.map_err(|failure| with_progress(failure, 0, self.keys.len()))?;
 
         let mut written = 0;
         let mut revision = None;
@@ -240,7 +248,7 @@ impl Import {
             revision = revision.max(Some(batch_revision));
         };
         let result = cluster.run_all(writes, on_written).await;
-        result.map_err(|failure| self.stopped(written, failure))?;
+        result.map_err(|failure| with_progress(failure, written, self.keys.len()))?;
 
         let mut line = format!("imported {written}");
         line.extend(revision.map(|revision| format!(", revision {revision}")));
@@ -250,22 +258,12 @@ impl Import {
         let fields = Fields::default().with("imported", written).with("skipped", self.skipped);
         Ok(CommandResult::Short(fields.with_some("revision", revision), line))
     }
+}
 
-    /// Adds the progress so far to the error that ended an import after `written` keys.
-    fn stopped(&self, written: u64, failure: Failure) -> Failure {
-        let message =
-            format!("{} ({written} of {} keys written)", failure.message, self.keys.len());
-        let hint = "run the same import again; it is safe to repeat".to_owned();
-        match failure.code {
-            // `NoQuorum` and `Busy` would tell the caller that nothing was changed. But other
-            // transactions of this import have written keys, so report `UnknownOutcome` instead.
-            Code::NoQuorum | Code::Busy if written > 0 => {
-                Failure::new(Code::UnknownOutcome, message, hint)
-            }
-            Code::UnknownOutcome => Failure { message, hint, ..failure },
-            _ => Failure { message, ..failure },
-        }
-    }
+/// Adds the progress so far to the error that ended an import or an undo.
+pub(super) fn with_progress(failure: Failure, written: u64, total: usize) -> Failure {
+    let message = format!("{} ({written} of {total} keys written)", failure.message);
+    failure.with_message(message)
 }
 
 /// The keys and values of one transaction.

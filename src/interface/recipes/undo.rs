@@ -4,7 +4,7 @@
 use super::command::Console;
 use super::history::page;
 use super::paced::Paced;
-use super::transfer::export_lines;
+use super::transfer::{export_lines, with_progress};
 use super::{KvClient, txn};
 use crate::command::show::answer::CommandResult;
 use crate::command::show::escape::printable;
@@ -111,7 +111,7 @@ pub(super) async fn run(
         }
     };
     let result = cluster.run_all(writes, on_written).await;
-    result.map_err(|failure| stopped(failure, tally.written(), total))?;
+    result.map_err(|failure| with_progress(failure, tally.written(), total))?;
     Ok(shown(plan, &undo, &tally, false))
 }
 
@@ -223,21 +223,6 @@ fn conflict(changed: &[Bytes]) -> Failure {
         "history KEY"
     );
     Failure::new(Code::ConditionFailed, format!("changed in the meantime: {names}"), hint)
-}
-
-/// Adds the progress so far to the error that ended an undo. If any key was written, the code
-/// becomes `UnknownOutcome`, because the other codes would imply that nothing has changed.
-fn stopped(failure: Failure, written: u64, total: usize) -> Failure {
-    let message = format!("{} ({written} of {total} keys written)", failure.message);
-    match failure.code {
-        Code::ConditionFailed | Code::NoSpace | Code::Denied if written > 0 => {
-            Failure::new(Code::UnknownOutcome, message, failure.hint)
-        }
-        code if written > 0 || code == Code::UnknownOutcome => {
-            Failure::new(Code::UnknownOutcome, message, "run the command again to finish the undo")
-        }
-        _ => Failure { message, ..failure },
-    }
 }
 
 fn keys(count: u64) -> String {

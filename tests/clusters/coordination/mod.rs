@@ -7,6 +7,7 @@ mod client_libraries;
 mod commands;
 mod contention;
 mod descendants;
+mod failed_requests;
 mod flock;
 mod haproxy;
 mod lock_holders;

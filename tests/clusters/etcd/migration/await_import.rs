@@ -4,7 +4,7 @@
 //! until an import is complete, so that no client sees an empty store. It ignores *stale* imports:
 //! those that completed while etcd still had the port, and so may lack the latest writes.
 
-use super::fixture::{LEASE, Migration, assert_refused};
+use super::fixture::{LEASE, Migration, assert_incomplete};
 use crate::etcd::{Server, all_keys, block_on, wait_until};
 use crate::permit;
 use paxos_ssh_server::etcd::messages::{Done, Lease, RangeRequest};
@@ -43,7 +43,7 @@ fn a_waiting_sidecar_takes_the_port_and_serves_only_after_a_complete_import() {
 
         // A write to the source makes this import fail, so the sidecars keep waiting.
         let change_source = || drop(migration.run_on_source("paxos put app/001 late"));
-        assert_refused(
+        assert_incomplete(
             migration.import_with_interference("app/", change_source).await,
             "incomplete",
         );

@@ -45,9 +45,9 @@ fn an_export_needs_an_empty_etcd_at_a_high_revision_and_lists_leased_keys() {
         // comparison makes it fail.
         for (write, exit_code) in [
             ("put other v", 0),
-            ("put app/001 v", 3),
-            ("put app/leased v --ttl 10m", 3),
-            ("delete app/001", 3),
+            ("put app/001 v", 74),
+            ("put app/leased v --ttl 10m", 74),
+            ("delete app/001", 74),
         ] {
             let newest = put(&etcd, "k", "").await;
             clear_etcd();

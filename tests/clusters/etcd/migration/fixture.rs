@@ -117,3 +117,10 @@ pub fn assert_refused(command: CommandOutput, message: &str) {
     let output = command.expect(3).output();
     assert!(output.contains(message), "{output}");
 }
+
+/// Asserts that an import failed after it had written, with exit code 74, and printed `message`.
+#[track_caller]
+pub fn assert_incomplete(command: CommandOutput, message: &str) {
+    let output = command.expect(74).output();
+    assert!(output.contains(message), "{output}");
+}

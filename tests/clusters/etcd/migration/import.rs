@@ -3,7 +3,7 @@
 //! `--add` imports a prefix into a store that already has other keys. The exit codes are 64 (wrong
 //! usage) and 77 (permission denied).
 
-use super::fixture::{KEYS, LEASE, Migration, assert_refused};
+use super::fixture::{KEYS, LEASE, Migration, assert_incomplete, assert_refused};
 use crate::coordination::shell;
 use crate::etcd::{
     GrpcStream, Server, all_changes, all_keys, block_on, grant, put, put_with_lease, range,
@@ -67,11 +67,11 @@ fn a_failed_addition_deletes_only_its_own_unchanged_keys() {
         let write_to_target =
             || drop(migration.sh("paxos put app/001 mine && paxos put app/599 mine").expect(0));
         let output = migration.import_with_interference("app/ --add", write_to_target).await;
-        assert_refused(output, "2 other keys are under the prefix");
+        assert_incomplete(output, "2 other keys are under the prefix");
         migration.sh("paxos delete app/001 && paxos delete app/599").expect(0);
         let change_source = || drop(migration.run_on_source("paxos delete app/002"));
         let output = migration.import_with_interference("app/ --add", change_source).await;
-        assert_refused(output, "left no keys behind");
+        assert_incomplete(output, "left no keys behind");
         assert_eq!(migration.import("app/ --add -o json").expect(0).json()["imported"], KEYS - 1);
     });
 }

@@ -9,7 +9,7 @@ use paxos_ssh_server::etcd::methods::Method;
 use paxos_ssh_server::etcd::status::Status;
 use rustix::process::Signal;
 use std::io::{Read, Write};
-use support::{WAIT_TIMEOUT, free_port, poll_until};
+use support::{ALL_ROLES, Cluster, Quorums, WAIT_TIMEOUT, free_port, poll_until};
 
 #[test]
 fn all_sidecars_report_the_same_cluster_id_members_and_leader() {
@@ -76,4 +76,21 @@ fn a_sidecar_that_advertises_serves_calls_as_soon_as_it_is_ready() {
         poll_until("the sidecar is ready", || is_ready.by_ref().take(100).find(|ready| *ready));
         assert!(succeeds(etcd_port, "POST /v3/cluster/member/list"));
     }
+}
+
+/// `etcdctl endpoint status` divides by the size.
+#[test]
+fn the_status_has_the_size_of_the_store_even_at_a_node_that_stores_no_data() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&[("edge", ""), ("node1", ALL_ROLES)], Quorums::Majority);
+    cluster.ssh_input("node1", "paxos put k -", &[b'v'; 10_000]).expect(0);
+    let sidecar = Server::sidecar(&cluster);
+    block_on(async {
+        let client = sidecar.grpc().await;
+        wait_until("the status has the size", async || {
+            let status = client.call::<StatusResponse>(Method::Status, &Empty {}).await;
+            status.is_ok_and(|status| status.db_size > 10_000)
+        })
+        .await;
+    });
 }

@@ -2,6 +2,7 @@
 //! etcd member.
 
 use super::requests::{key_value, positive};
+use super::series::store_size;
 use super::server::{Connection, ListenerState};
 use super::{Etcd, RAFT_TERM, TIMEOUT};
 use crate::etcd::members::member_url;
@@ -96,14 +97,16 @@ impl Etcd {
     ) -> Result<StatusResponse, Status> {
         let status = self.cluster.query(&self.tenant, Verb::Status, TIMEOUT).await?.json;
         let has_leader = !status["leader"].is_null();
-        let bytes = &status["store"]["bytes"];
+        // Never report 0, because `etcdctl endpoint status` divides by the size.
+        let size = store_size(&self.cluster, &status).await;
+        let bytes = size.map_or(0, |(bytes, _)| bytes.cast_signed()).max(1);
         let number = |name: &str| status[name].as_u64();
         let revision = number("revision").unwrap_or(0).max(self.revision());
         Ok(StatusResponse {
             header: if revision > 0 { self.header_at(revision) } else { self.header() },
             version: VERSION.to_owned(),
-            db_size: bytes.as_i64().unwrap_or(0),
-            db_size_in_use: bytes.as_i64().unwrap_or(0),
+            db_size: bytes,
+            db_size_in_use: bytes,
             leader: if has_leader { self.members_at(listener)[0].0 } else { 0 },
             raft_index: number("chosen_slot").unwrap_or(0),
             raft_applied_index: number("applied_slot").unwrap_or(0),

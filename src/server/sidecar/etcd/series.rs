@@ -76,6 +76,18 @@ fn store_in(status: &Value) -> Option<(u64, u64)> {
     status["store"]["bytes"].as_u64().zip(status["store"]["bytes_max"].as_u64())
 }
 
+/// Returns the size of the store and its limit, given the `status` of the connected node. If that
+/// node stores no data, they come from its peers.
+pub(super) async fn store_size(cluster: &Cluster, status: &Value) -> Option<(u64, u64)> {
+    let own = store_in(status);
+    if own.is_some() || status.is_null() {
+        return own;
+    }
+    let view = query(cluster, "paxos top --json").await;
+    let peers = view["peers"].as_array()?.iter();
+    peers.filter_map(|peer| store_in(&peer["status"])).min_by_key(|(_, limit)| *limit)
+}
+
 fn family(name: &str, help: &str) -> String {
     let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
     format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")
@@ -107,17 +119,7 @@ impl EtcdMetrics {
 
     async fn refresh(&self, cluster: &Cluster) {
         let status = query(cluster, "paxos status --json").await;
-        let mut store = store_in(&status);
-        if store.is_none() && !status.is_null() {
-            // The connected node stores no data, so get the store size from its peers.
-            let view = query(cluster, "paxos top --json").await;
-            store = view["peers"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(|it| store_in(&it["status"]))
-                .min_by_key(|(_, limit)| *limit);
-        }
+        let store = store_size(cluster, &status).await;
         let mut seen = self.seen();
         let leadership = Some(["leader", "ballot"].map(|it| status[it].clone()));
         seen.store = store;

@@ -4,10 +4,10 @@
 //! list of leases. Every interface that shows such a response to a user passes it through
 //! [`complete`], which either delivers all of it or fails.
 
-use super::watch::Pages;
-use super::{KvClient, txn_results};
+use super::{KvClient, txn, txn_results};
 use crate::wire::client_request::{
-    HOLDERS_BYTES_MAX, KeyRange, LeaseFilter, LeaseHolder, LeaseInfo, Request, Response,
+    Detail, HOLDERS_BYTES_MAX, KeyRange, LeaseFilter, LeaseHolder, LeaseInfo, Op, OpResult,
+    RangeRead, Request, Response, Txn,
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
@@ -105,25 +105,59 @@ pub fn complete<'a>(
     })
 }
 
+/// Builds a *search*: a read of all keys that the user may read. The client does not know which
+/// keys those are. A node recognizes a search because both branches have the same read, and
+/// replaces it with one read for each range that a restricted user may read, in order.
+fn search(read: RangeRead) -> Txn {
+    let reads = vec![Op::Get(read)];
+    Txn { otherwise: reads.clone(), ..Txn::of(reads) }
+}
+
+/// Returns the read of a transaction that `search` has built.
+pub fn as_search(txn: &Txn) -> Option<&RangeRead> {
+    let ([], [Op::Get(read)]) = (&txn.compares[..], &txn.otherwise[..]) else { return None };
+    let is_all = matches!(&read.keys, KeyRange::Prefix(prefix) if prefix.is_empty());
+    (is_all && read.detail == Detail::Keys && txn.then == txn.otherwise).then_some(read)
+}
+
 /// Searches the store for the keys of a lease that follow the listed ones.
 async fn add_keys(
     cluster: &dyn KvClient,
     lease: &mut LeaseInfo,
     allowance: &mut Allowance,
 ) -> Result<(), Failure> {
-    let last = lease.keys.last().cloned();
-    let rest = last.clone().map_or(KeyRange::prefix(""), KeyRange::From);
-    let mut pages = Pages::without_values(rest, PAGE_KEYS);
-    while let Some(items) = pages.next(cluster).await? {
-        for item in items {
-            if item.lease == Some(lease.id) && last.as_ref() != Some(&item.key) {
-                allowance.spend(&[&item.key[..]])?;
-                // Copy the key, so that it does not keep the page's buffer alive.
-                lease.keys.push(item.key.to_vec().into());
+    let mut read = RangeRead::new(KeyRange::prefix("")).with_detail(Detail::Keys);
+    read.limit = Some(PAGE_KEYS);
+    read.after = lease.keys.last().cloned();
+    while lease.more_keys {
+        let result = txn(cluster, search(read.clone())).await?;
+        // The first page fixes the revision for all later pages.
+        read.revision.get_or_insert(result.revision);
+        let start = read.after.clone();
+        lease.more_keys = false;
+        for range in result.results.ok_or_else(mismatch)? {
+            let OpResult::Get(found) = range else { return Err(mismatch()) };
+            for item in found.items {
+                // The ranges that a user may read can overlap.
+                if Some(&item.key) <= read.after.as_ref() {
+                    continue;
+                }
+                if item.lease == Some(lease.id) {
+                    allowance.spend(&[&item.key[..]])?;
+                    // Copy the key, so that it does not keep the page's buffer alive.
+                    lease.keys.push(item.key.to_vec().into());
+                }
+                read.after = Some(item.key);
+            }
+            if found.more {
+                lease.more_keys = true;
+                break;
             }
         }
+        if lease.more_keys && read.after == start {
+            return Err(mismatch());
+        }
     }
-    lease.more_keys = false;
     Ok(())
 }
 

@@ -8,13 +8,15 @@
 use crate::node::state::caller::Caller;
 use paxos_ssh_core::store::leases::holders::Visibility;
 use paxos_ssh_core::store::leases::scope::{LoginName, Scope};
-use paxos_ssh_core::store::range::KeyRange;
+use paxos_ssh_core::store::range::{KeyRange, RangeRead};
 use paxos_ssh_core::store::request::{Part, Request};
 use paxos_ssh_core::store::tenant::{LOCAL, Tenant, person_name};
+use paxos_ssh_core::store::txn::{Op, Txn};
 use paxos_ssh_interface::command::show::escape::printable;
 use paxos_ssh_interface::command::show::history::user_text;
 use paxos_ssh_interface::command::words::recipe::Recipe;
 use paxos_ssh_interface::command::words::verb::{SnapshotCommand, Verb};
+use paxos_ssh_interface::recipes::remainder::as_search;
 use paxos_ssh_interface::transport::pki::delegation::Delegation;
 use paxos_ssh_interface::transport::pki::identity::{Principal, is_person_name};
 use paxos_ssh_interface::transport::pki::logins::AccountAccess;
@@ -198,6 +200,10 @@ impl Access {
         }
         let mut allowed = match request {
             Request::Usage(prefix) => self.check_usage(prefix),
+            // The narrowed transaction is the one that runs.
+            Request::Txn { txn, .. } if let Some(narrowed) = self.narrowed_search(txn) => {
+                return self.allow(&Request::txn(narrowed));
+            }
             // Even a transaction without keys reveals the store's revision.
             Request::Txn { .. } | Request::Begin | Request::ImportStep(_) => {
                 self.require(Rights::may_read_any, "run transactions", "read")
@@ -210,6 +216,17 @@ impl Access {
             }
         });
         allowed
+    }
+
+    /// If `txn` is a search for all keys that the client may read (see [`as_search`]), and the
+    /// client is restricted, returns a transaction with one read for each readable range.
+    pub(super) fn narrowed_search(&self, txn: &Txn) -> Option<Txn> {
+        let read = as_search(txn)?;
+        let Grant::Rights(rights) = &self.grant else { return None };
+        let mut ranges = rights.readable()?;
+        ranges.sort_by(|one, other| one.start().cmp(other.start()));
+        let reads = ranges.into_iter().map(|keys| Op::Get(RangeRead { keys, ..read.clone() }));
+        Some(Txn::of(reads.collect())).filter(|narrowed| narrowed.check().is_ok())
     }
 
     /// Checks that the client may query the storage used under `prefix`. Read permission for any

@@ -47,6 +47,11 @@ impl<B: Backend> Executor<B> {
             request = read;
             request_id = None;
         }
+        if let Request::Txn { txn, .. } = &mut request
+            && let Some(narrowed) = access.narrowed_search(txn)
+        {
+            *txn = narrowed.into();
+        }
         let node = self.backend();
         let client = access.caller();
         let subject = RequestSummary::of(&request);

@@ -3,8 +3,10 @@
 
 use super::{Background, assert_error, sh, with_edge};
 use crate::{exit, permit};
+use paxos_ssh_client::LeaseId;
+use paxos_ssh_client::blocking::Client;
 use serde_json::json;
-use support::{Cluster, run};
+use support::{ALL_ROLES, Cluster, Quorums, run};
 
 #[test]
 fn a_user_cannot_use_renew_or_revoke_the_lease_of_another_user() {
@@ -91,4 +93,30 @@ fn a_command_needs_permission_for_every_key_that_it_could_touch() {
         watches.each_mut().map(Background::wait_for_exit),
         [Some(exit::DENIED), Some(exit::SSH_FAILED)]
     );
+}
+
+#[test]
+fn a_restricted_user_sees_the_readable_keys_of_a_lease_that_exceeds_one_response() {
+    const KEYS: usize = 1_100;
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES), ("edge", "")], Quorums::Majority);
+    // The ranges overlap, and are not in order.
+    cluster.keys(&["issue", "app", "--role", "read:d/,write:b/0,read:b/"]).expect(0);
+    let id = sh(&cluster, "paxos lease grant 1h").stdout().trim().to_owned();
+    let long_keys = (0..KEYS).map(|key| format!("b/{key:04000}"));
+    let readable = Vec::from_iter(long_keys.chain(["d/1".to_owned()]));
+    let keys = readable.iter().map(String::as_str).chain(["a/1", "c/1", "e/1"]);
+    let puts: String = keys.map(|key| format!("put {key} v --lease {id}\n")).collect();
+    cluster.ssh_input("node1", "paxos batch --window 128", puts.as_bytes()).expect(0);
+    sh(&cluster, "paxos put d/unleased v").expect(0);
+
+    let config = cluster.path("keys/people/app.ssh_config");
+    for node in ["node1", "edge"] {
+        let shown = run(cluster.ssh_with(&config).args([node, "paxos lease show", &id]), b"");
+        assert!(shown.expect(0).stdout().lines().skip(1).eq(&readable), "{node}");
+    }
+    // Like a sidecar, the Rust client fetches the rest of the keys itself.
+    let client = Client::open(&config).unwrap();
+    let lease = client.lease_info(LeaseId(id.parse().unwrap())).unwrap();
+    assert!(lease.keys == readable);
 }

@@ -183,22 +183,25 @@ fn detail_of(op: &Op) -> Detail {
     if let Op::Get(read) = op { read.detail } else { Detail::Values }
 }
 
+/// Formats each key and its value as a tab-separated line.
+fn item_rows(items: &[Item]) -> String {
+    let row = |item: &Item| format!("{}\t{}\n", visible(&item.key), visible_value(&item.value));
+    items.iter().map(row).collect()
+}
+
 fn result_rows(txn: &Txn, succeeded: bool, revision: u64, results: &[OpResult]) -> String {
     let rows = steps(txn, succeeded, results).map(|(op, result)| match (op, result) {
-        (_, OpResult::Put { .. }) => format!("revision {revision}\n"),
-        (_, OpResult::Delete { count, .. }) => format!("deleted {count}, revision {revision}\n"),
-        (_, OpResult::Get(found)) => {
-            let row = |item: &Item| match detail_of(op) {
-                Detail::Values => {
-                    format!("{}\t{}\n", visible(&item.key), visible_value(&item.value))
-                }
-                Detail::Keys | Detail::Count => format!("{}\n", visible(&item.key)),
-            };
-            match detail_of(op) {
-                Detail::Count => format!("{}\n", found.count),
-                Detail::Values | Detail::Keys => found.items.iter().map(row).collect(),
-            }
+        (_, OpResult::Put { previous }) => {
+            format!("revision {revision}\n{}", item_rows(previous.as_slice()))
         }
+        (_, OpResult::Delete { count, previous }) => {
+            format!("deleted {count}, revision {revision}\n{}", item_rows(previous))
+        }
+        (_, OpResult::Get(found)) => match detail_of(op) {
+            Detail::Values => item_rows(&found.items),
+            Detail::Keys => found.items.iter().map(|item| visible(&item.key) + "\n").collect(),
+            Detail::Count => format!("{}\n", found.count),
+        },
         (Op::Txn(nested), OpResult::Txn { succeeded, results }) => {
             result_rows(nested, *succeeded, revision, results)
         }

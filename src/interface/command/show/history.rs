@@ -5,7 +5,7 @@ use super::escape::{visible, visible_value};
 use super::fields::Fields;
 use paxos_ssh_core::store::history::lookback::{Change, Changes};
 
-const HEAD: [&str; 6] = ["REVISION", "AGO", "USER", "CHANGE", "KEY", "VALUE"];
+const HEAD: [&str; 6] = ["REVISION", "AGO", "USER", "CHANGE", "KEY", "VALUE\tPREVIOUS"];
 
 /// Returns `put` or `delete`.
 pub(crate) fn change_type(change: &Change) -> &'static str {
@@ -84,7 +84,11 @@ impl HistoryTable {
             visible(&change.key) + &more,
         ];
         if self.has_values {
-            row.push(change.item.map_or(String::new(), |item| visible_value(&item.value)));
+            // A tab separates the two values, because they may be too long to align.
+            let values = [change.item, change.previous];
+            let shown =
+                values.map(|item| item.map_or(String::new(), |it| visible_value(&it.value)));
+            row.push(shown.join("\t"));
         }
         self.rows.push(row);
     }

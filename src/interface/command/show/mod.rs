@@ -12,6 +12,8 @@
 
 pub mod access;
 pub mod answer;
+#[cfg(test)]
+mod completeness_tests;
 pub mod coordination;
 pub mod escape;
 pub mod event;

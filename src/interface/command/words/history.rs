@@ -25,7 +25,7 @@ pub(super) const HISTORY: VerbSpec = VerbSpec {
             "USER",
             "show only changes by USER (via:CERTIFICATE/NAME for a sidecar user)",
         ),
-        switch("--values", "show the values, with one row per key"),
+        switch("--values", "show the new and the previous value, with one row per key"),
         option("--limit", "N", "show at most N changes"),
     ],
     operands: (1, 1),

@@ -11,10 +11,12 @@ use paxos_ssh_client::endpoint::{
     AskError, ChannelEvent, CommandStream, OpenEndpoint, StreamOutput,
 };
 use paxos_ssh_interface::advice::{self, rounded};
+use paxos_ssh_interface::command::show::escape::for_terminal;
 use paxos_ssh_interface::command::words::line::{HAS_QUORUM, IF_QUORUM, ParsedCommand};
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::borrow::Cow;
+use std::io::IsTerminal;
 use std::time::Duration;
 
 /// The maximum amount of output to buffer. An error message is only a few lines long.
@@ -121,6 +123,9 @@ pub(super) struct Printer {
     hint: HintAt,
     /// The buffered standard output and standard error, or `None` once buffering has stopped.
     buffer: Option<(Vec<u8>, Vec<u8>)>,
+    /// Set if the output is a value that must be escaped for a terminal. Holds the incomplete last
+    /// line, because a chunk may end in the middle of a character.
+    unescaped: Option<Vec<u8>>,
     /// Whether any output has been printed. If so, the request cannot be retried.
     pub(super) was_shown: bool,
 }
@@ -134,7 +139,11 @@ impl Printer {
             (verb, Some(Format::Json)) if !verb.is_batch() => HintAt::FailureField,
             _ => HintAt::Nowhere,
         };
-        Printer { hint, buffer: keeps_refusal.then(Default::default), was_shown: false }
+        let escapes = matches!(&request.verb, Verb::Data(command) if command.prints_value())
+            && request.format != Some(Format::Json)
+            && std::io::stdout().is_terminal();
+        let buffer = keeps_refusal.then(Default::default);
+        Printer { hint, buffer, unescaped: escapes.then(Vec::new), was_shown: false }
     }
 
     pub(super) fn stdout(&mut self, bytes: &Bytes) -> Written {
@@ -149,6 +158,11 @@ impl Printer {
 
     /// Prints a chunk of standard output. Only the first chunk can contain a hint.
     fn show(&mut self, bytes: &[u8]) -> Written {
+        if let Some(unescaped) = &mut self.unescaped {
+            unescaped.extend_from_slice(bytes);
+            let end = unescaped.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+            return output::stdout(for_terminal(unescaped.drain(..end).as_slice()).as_bytes());
+        }
         let decoded = std::mem::replace(&mut self.hint, HintAt::Nowhere).decode(bytes);
         output::stdout(decoded.as_ref().map_or(bytes, String::as_bytes))
     }

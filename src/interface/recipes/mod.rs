@@ -18,6 +18,7 @@
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
 //! * [`transfer`] implements `export` and `import`.
 //! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
+//! * [`detached`] warns if a put has made a key with a lease permanent.
 //! * [`remainder`] fetches the rest of a truncated response, using [`txn_results`] for a
 //!   transaction.
 //! * [`paced`] lets a recipe wait and continue when one of its writes is refused by a rate limit.
@@ -31,6 +32,7 @@ pub mod candidates;
 pub mod clock;
 pub mod command;
 mod deletion;
+pub mod detached;
 pub mod history;
 pub mod key_leases;
 pub mod lease;

@@ -21,7 +21,7 @@ use paxos_ssh_interface::command::words::help;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::request::{Format, SnapshotCommand, Verb};
 use paxos_ssh_interface::log::debug;
-use paxos_ssh_interface::recipes::key_leases;
+use paxos_ssh_interface::recipes::{detached, key_leases};
 use paxos_ssh_interface::transport::RPC_SUBSYSTEM;
 use paxos_ssh_interface::transport::pki::delegation::Delegation;
 use paxos_ssh_interface::transport::pki::identity::Principal;
@@ -148,7 +148,8 @@ async fn serve_command<B: Backend>(
     if let Err(failure) = access.allow_verb(&request.verb) {
         return fail(output, &failure, format).await;
     }
-    if pty.is_some() && format == Format::Table {
+    let is_terminal = pty.is_some() && format == Format::Table;
+    if is_terminal {
         request.verb = request.verb.at_terminal();
     }
 
@@ -165,7 +166,7 @@ async fn serve_command<B: Backend>(
         let served = Box::pin(top::serve(executor, access, query, format, pty, stdin, &output));
         served.await.map_err(CommandError::from)
     } else {
-        let serving = pin!(serve_one(executor, access, request, format, stdin, &output));
+        let serving = pin!(serve_one(executor, access, request, is_terminal, stdin, &output));
         unless_interrupted(&output, serving).await
     };
     if conclude(output, ended, format).await.is_err() {
@@ -174,26 +175,39 @@ async fn serve_command<B: Backend>(
 }
 
 /// Runs one command and sends its output. Returns the exit status for the caller to send.
+/// `is_terminal` is whether the output is text for a terminal.
 async fn serve_one<B: Backend>(
     executor: &Arc<Executor<B>>,
     access: &Access,
     request: ParsedCommand,
-    format: Format,
+    is_terminal: bool,
     stdin: Stdin,
     output: &Output,
 ) -> Result<u8, CommandError> {
-    let ParsedCommand { verb, timeout, .. } = request;
+    let ParsedCommand { verb, timeout, format } = request;
+    let format = format.unwrap_or_default();
+    let node = RecipeClient::new(executor, access, timeout);
+    let may_detach = matches!(&verb, Verb::Data(it) if detached::needs_check(&it.client_request));
+    let report = async |result: Result<CommandResult, Failure>| {
+        if may_detach
+            && let Ok(result) = &result
+            && let Some(warning) = Box::pin(detached::warning(&node, result)).await
+        {
+            send_stderr(output, warning.into()).await?;
+        }
+        let result = if is_terminal { result.map(CommandResult::for_terminal) } else { result };
+        respond(executor, access, result, format, output).await
+    };
     let verb = match verb {
         Verb::Data(args) if args.reads_stdin() => {
             let running = run_with_input(executor, access, args, timeout, stdin, output.holder());
-            return respond(executor, access, Box::pin(running).await, format, output).await;
+            return report(Box::pin(running).await).await;
         }
         other => other,
     };
     drop(stdin);
     let started = Instant::now();
     let deadline = started + timeout;
-    let node = RecipeClient::new(executor, access, timeout);
 
     if let Verb::Data(DataCommand { client_request: call, .. }) = &verb
         && matches!((&call.request, format), (Request::Get { .. }, Format::Json))
@@ -221,10 +235,7 @@ async fn serve_one<B: Backend>(
         Verb::Snapshot(SnapshotCommand::Save { consistency }) => {
             snapshot::save(executor, access, consistency, deadline, output).await
         }
-        verb => {
-            let result = executor.run(access, verb, deadline).await;
-            return respond(executor, access, result, format, output).await;
-        }
+        verb => return report(executor.run(access, verb, deadline).await).await,
     };
     if !matches!(streamed, Err(CommandError::Disconnected)) {
         executor.count(name, started, streamed.as_ref().err().and_then(CommandError::failure));

@@ -87,7 +87,11 @@ impl RequestSummary {
             ),
             Refusal::NoKey => {
                 let message = "cannot keep the value or the lease of a key that does not exist";
-                Failure::new(Code::NotFound, message, "specify both the value and the lease")
+                Failure::new(
+                    Code::NotFound,
+                    message,
+                    "create the key with a put that keeps neither",
+                )
             }
             Refusal::NoSession => no_client_session(),
             Refusal::OverBudget(budget) => over_budget(budget),

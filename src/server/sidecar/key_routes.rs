@@ -73,17 +73,16 @@ fn at(query: &Query) -> Result<At, Failure> {
 }
 
 pub(crate) fn read_put(parts: Parts<'_>) -> Result<HttpCall, Failure> {
-    let query = Query::read(parts.query, &["revision", "lease", "ttl", "timeout"])?;
-    let lease = match (query.get("lease"), query.get("ttl")) {
-        (Some(_), Some(_)) => {
-            return Err(Failure::usage(
-                "lease and ttl cannot be used together",
-                "remove one of them",
-            ));
+    let query = Query::read(parts.query, &["revision", "lease", "ttl", "keep_lease", "timeout"])?;
+    let lease = match (query.get("lease"), query.get("ttl"), query.switch("keep_lease")?) {
+        (Some(id), None, false) => Attach::Lease(parse_lease(id)?),
+        (None, Some(ttl), false) => Attach::Ttl(parse_ttl(ttl, "ttl")?),
+        (None, None, true) => Attach::Keep,
+        (None, None, false) => Attach::None,
+        _ => {
+            let message = "keep_lease, lease and ttl cannot be used together";
+            return Err(Failure::usage(message, "give one of them"));
         }
-        (Some(id), None) => Attach::Lease(parse_lease(id)?),
-        (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "ttl")?),
-        (None, None) => Attach::None,
     };
     let value = parts.body.clone();
     read_write(parts, &query, |key, condition| Request::Put { key, value, condition, lease })

@@ -12,7 +12,7 @@
 //! safe, or reports that the outcome is unknown. A command that may run indefinitely ends in the
 //! same way when a shutdown begins.
 
-use super::budget::{self, AS_TEXT, Budgeted, RequestLimits};
+use super::budget::{self, AS_TEXT, Budgeted, Prepaid, RequestLimits};
 use super::cluster::{Cluster, command_failure};
 use super::limiter::{RequestLimiter, RequestPermit};
 use super::lists::Listing;
@@ -42,7 +42,7 @@ use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::recipe::Recipe;
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::log::{debug, warn};
-use paxos_ssh_interface::recipes::key_leases;
+use paxos_ssh_interface::recipes::{detached, key_leases};
 use paxos_ssh_interface::transport::RPC_SUBSYSTEM;
 use paxos_ssh_interface::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
 use paxos_ssh_interface::wire::client_request::Request;
@@ -273,9 +273,17 @@ impl Verbs {
                 let answer = Box::pin(key_leases::get(&cluster, &call.request)).await?;
                 return Ok((budget::render(&answer, Format::Json, unread), answer.exit()));
             }
+            // Sending the request may give it an id, so decide this first.
+            let may_detach = detached::needs_check(&call);
             let (mut response, _reserved) = budget.send(&self.cluster, &mut call, limits).await?;
             budget::complete(&self.cluster, &call.request, &mut response, timeout).await?;
             let answer = CommandResult::of(call.request, response, raw);
+            let cluster = Prepaid(&self.cluster, timeout);
+            if may_detach
+                && let Some(warning) = Box::pin(detached::warning(&cluster, &answer)).await
+            {
+                let _gone = send_stderr(output, warning.into()).await;
+            }
             let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
             Ok::<_, Failure>((chunks, answer.exit()))
         };

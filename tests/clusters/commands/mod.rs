@@ -5,6 +5,7 @@ mod cluster_selection;
 mod pipes;
 mod progress;
 mod prompts;
+mod put_and_get;
 mod quoting;
 mod signals;
 mod status_and_stop;

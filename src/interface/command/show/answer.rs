@@ -4,7 +4,7 @@
 //! bytes, and JSON output has the field `value` if they are UTF-8, or `value_base64` otherwise.
 
 use super::coordination;
-use super::escape::{harmless, printable, visible, visible_value};
+use super::escape::{for_terminal, harmless, printable, visible, visible_value};
 use super::event::{Columns, ProtocolEvent};
 use super::fields::{Fields, write_bytes};
 use super::probe::ProbeReport;
@@ -138,6 +138,17 @@ impl CommandResult {
             Response::Listed(page) => CommandResult::Listed(page, BTreeMap::new()),
             other => CommandResult::Response(Box::new((request, other))),
         }
+    }
+
+    /// Adapts the result for text output on a terminal: the value of a `get` is escaped, unless
+    /// `--raw` was given. The text of all other results is always escaped.
+    pub fn for_terminal(mut self) -> CommandResult {
+        if let CommandResult::Value { record: Record { value: Some(value), .. }, raw: false } =
+            &mut self
+        {
+            *value = for_terminal(value).into();
+        }
+        self
     }
 
     /// Returns the exit status. It is nonzero only if the result reports a health problem, a

@@ -58,6 +58,17 @@ pub fn harmless(text: &str) -> String {
     without_control(text, &['\n', '\t'])
 }
 
+/// Escapes control characters other than line feeds and tabs, and invalid UTF-8, so that a value
+/// cannot control the terminal that shows it.
+pub fn for_terminal(bytes: &[u8]) -> String {
+    let mut shown = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        shown += &harmless(chunk.valid());
+        escape(chunk.invalid(), &mut shown);
+    }
+    shown
+}
+
 /// Escapes the text of a message that must stay on one line.
 pub fn one_line(text: &str) -> String {
     without_control(text, &[])

@@ -69,6 +69,11 @@ impl DataCommand {
         self.reads_stdin
     }
 
+    /// Returns whether the command prints a value that must be escaped for a terminal.
+    pub fn prints_value(&self) -> bool {
+        self.kind() == Kind::Get && !self.raw
+    }
+
     /// Returns whether the input consists of lines, as opposed to being a value.
     pub fn reads_lines(&self) -> bool {
         self.kind() == Kind::Txn

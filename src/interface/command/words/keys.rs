@@ -37,10 +37,13 @@ pub(super) const PUT: VerbSpec = VerbSpec {
         IF_REVISION,
         option("--lease", "ID", "delete the key when this lease expires or is revoked"),
         option("--ttl", "DURATION", "delete the key after this long, using a new lease"),
+        switch("--keep-lease", "keep the lease of an existing key, so that it still expires"),
         REQUEST_ID,
     ],
     operands: (2, 2),
-    details: "A key can have 1 to 4096 bytes. A value can have up to 1.5 MiB.",
+    details: "A key can have 1 to 4096 bytes. A value can have up to 1.5 MiB.\n\
+              Without --lease, --ttl or --keep-lease, the key is permanent. If it had a lease,\n\
+              a warning is printed.",
 };
 
 pub(super) const GET: VerbSpec = VerbSpec {
@@ -54,7 +57,8 @@ pub(super) const GET: VerbSpec = VerbSpec {
         MIN_REVISION,
     ],
     operands: (1, 1),
-    details: "Exit status 3 if there is no such key.",
+    details: "On a terminal, control characters other than line feeds and tabs are escaped,\n\
+              unless --raw is given. Exit status 3 if there is no such key.",
 };
 
 pub(super) const DELETE: VerbSpec = VerbSpec {
@@ -107,9 +111,14 @@ pub(super) fn parse_put(args: &Arguments<'_>) -> Result<Request, Failure> {
     let key = parse_key(operand(args, 0))?;
     let value = parse_value(operand(args, 1))?;
     check_conflicts(args, "--lease", &["--ttl"])?;
+    let keeps_lease = args.has("--keep-lease");
+    if keeps_lease {
+        check_conflicts(args, "--keep-lease", &["--lease", "--ttl", "--if-absent"])?;
+    }
     let lease = match (args.value("--lease"), args.value("--ttl")) {
         (Some(id), _) => Attach::Lease(parse_lease(id)?),
         (None, Some(ttl)) => Attach::Ttl(parse_ttl(ttl, "--ttl")?),
+        (None, None) if keeps_lease => Attach::Keep,
         (None, None) => Attach::None,
     };
     Ok(Request::Put { key, value, condition: parse_condition(args)?, lease })

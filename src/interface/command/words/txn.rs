@@ -177,9 +177,10 @@ fn parse_compare(words: &[Vec<u8>]) -> Result<Compare, Failure> {
 }
 
 fn parse_operation(words: &[Vec<u8>]) -> Result<Op, Failure> {
-    const FLAGS: [&str; 9] = [
+    const FLAGS: [&str; 10] = [
         "--lease",
         "--ttl",
+        "--keep-lease",
         "--revision",
         "--prefix",
         "--all",

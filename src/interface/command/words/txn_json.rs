@@ -114,6 +114,7 @@ fn put(object: &mut Object) -> Result<Op, Failure> {
     let value = parse_value(&required("value", object.bytes("value")?)?)?;
     let lease = match object.text("lease")? {
         Some(id) => Attach::Lease(parse_lease(id.as_bytes())?),
+        None if object.is_on("keep_lease")? => Attach::Keep,
         None => object.number("ttl_seconds")?.map_or(Attach::None, Attach::Ttl),
     };
     if lease == Attach::Ttl(0) {

@@ -1,0 +1,67 @@
+//! Tests what `put` does to the lease of a key, and how `get` shows a value on a terminal.
+
+use crate::coordination::{one_node, sh, shell};
+use crate::sidecar::Sidecar;
+use crate::{exit, permit};
+use support::terminal::TerminalProcess;
+use support::{ALL_ROLES, Cluster, Quorums};
+
+#[test]
+fn a_put_keeps_the_lease_of_a_key_or_warns_that_it_is_gone() {
+    let _permit = permit::ordinary();
+    // The node `edge` stores no data.
+    let cluster = Cluster::start_with(&[("node1", ALL_ROLES), ("edge", "")], Quorums::Majority);
+    let sidecar = Sidecar::start(&cluster, &[]);
+    let lease = || sh(&cluster, "paxos get k --json").expect(0).json()["lease"].take();
+    let register = || {
+        assert_eq!(sh(&cluster, "paxos put k old --ttl 1h").expect(0).stderr, b"");
+        lease()
+    };
+    for (put, flag) in [
+        ("paxos --to node1 put k new FLAG", "--keep-lease"),
+        ("echo new | ssh -F ssh_config edge paxos put k - --json FLAG", "--keep-lease"),
+        ("paxos --socket sidecar/paxos.sock put k new --if-value old FLAG", "--keep-lease"),
+        ("echo then put k new FLAG | paxos txn", "--keep-lease"),
+        (
+            r#"paxos txn '{"then":[{"op":"txn","then":[{"op":"put","key":"k","value":""FLAG}]}]}'"#,
+            r#","keep_lease":true"#,
+        ),
+    ] {
+        let stderr =
+            |flag| String::from_utf8(sh(&cluster, &put.replace("FLAG", flag)).expect(0).stderr);
+        let registered = register();
+        assert_eq!((stderr(flag).unwrap(), lease()), (String::new(), registered), "{put}");
+        register();
+        let warning = stderr("").unwrap();
+        assert!(warning.contains("\"k\" had a lease") && lease().is_null(), "{put}: {warning}");
+        assert_eq!(sh(&cluster, "paxos put k old").expect(0).stderr, b"");
+        assert_eq!(stderr("").unwrap(), "", "{put}");
+    }
+    let registered = register();
+    sidecar.request_with("PUT /v1/kv/k?keep_lease=true", "", b"new").expect(200);
+    cluster.ssh_input("node1", "paxos batch", b"put k new --keep-lease\n").expect(0);
+    assert_eq!(lease(), registered);
+    sh(&cluster, "paxos put missing v --keep-lease").expect(exit::NOT_FOUND);
+    sh(&cluster, "paxos put k v --keep-lease --ttl 1h").expect(exit::USAGE);
+}
+
+#[test]
+fn a_value_cannot_control_the_terminal_that_shows_it() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    // The value arrives in several chunks, some of which end within a character.
+    let text = "€".repeat(50_000);
+    let value = [b"\x1B]0;title\x07\r\x9B\xC2\x9B\ta\\b\n", text.as_bytes()].concat();
+    cluster.ssh_input("node1", "paxos put k -", &value).expect(0);
+    assert_eq!(sh(&cluster, "paxos get k").stdout, [&value[..], b"\n"].concat());
+    for paxos in ["paxos", "ssh -t -F ssh_config node1 paxos"] {
+        let screen = |flag: &str| {
+            let command = shell(&cluster, &format!("exec {paxos} get k {flag}"));
+            TerminalProcess::start(command).finish().1
+        };
+        let escaped = format!("\\x1B]0;title\\x07\\r\\x9B\\xC2\\x9B\ta\\b\r\n{text}\r\n");
+        let shown = screen("");
+        assert!(shown == escaped, "{paxos}: {:.80}", format!("{shown:?}"));
+        assert!(screen("--raw").starts_with("\x1B]0;title\x07"), "{paxos}");
+    }
+}

@@ -9,6 +9,7 @@
 
 use paxos_ssh_controller::apply::rotation::schedule::{UNIT_DIRECTORY, Unit, backup_units};
 use paxos_ssh_controller::facts::cluster::Cluster;
+use paxos_ssh_interface::wire::error::Failure;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -34,10 +35,10 @@ impl Schedule<'_> {
         mut self,
         cluster: &Cluster,
         directory: Option<&Path>,
-    ) -> ([Unit; 2], String) {
+    ) -> Result<([Unit; 2], String), Failure> {
         let directories: Vec<&Path> =
             directory.into_iter().chain([Path::new(UNIT_DIRECTORY)]).collect();
-        let [_, first] = self.named(cluster, "");
+        let [_, first] = self.named(cluster, "")?;
         let stem = first.name.trim_end_matches("timer");
         let existing_units = existing(&directories, stem);
         // The calendar expression of the first schedule, if it exists and differs from this one.
@@ -58,18 +59,18 @@ impl Schedule<'_> {
                 format!(".{word}")
             }
         };
-        let [service, _] = self.named(cluster, &suffix);
+        let [service, _] = self.named(cluster, &suffix)?;
         let mut others = existing_units.iter().filter(|unit| unit.name != service.name);
         if others.any(|other| folder_of(other) == folder_of(&service)) {
             self.folder = format!("{}{word}/", self.folder);
             notes +=
                 &format!("another schedule uses that folder, so this one uses {}\n", self.folder);
         }
-        (self.named(cluster, &suffix), notes)
+        Ok((self.named(cluster, &suffix)?, notes))
     }
 
     /// Returns this schedule's service and timer, with `suffix` appended to their names.
-    fn named(&self, cluster: &Cluster, suffix: &str) -> [Unit; 2] {
+    fn named(&self, cluster: &Cluster, suffix: &str) -> Result<[Unit; 2], Failure> {
         let keep = self.keep.map(|keep| format!("--keep={keep}"));
         let args: Vec<String> = keep.into_iter().chain([self.folder.clone()]).collect();
         backup_units(cluster, self.times, suffix, &args)

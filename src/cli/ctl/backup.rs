@@ -176,7 +176,7 @@ fn schedule(cluster: &Cluster, args: &BackupArgs, times: &str) -> Result<Reply, 
     let folder = format!("{}/", folder.display().to_string().trim_end_matches('/'));
     let schedule = Schedule { times, folder, keep: args.keep, replaces: args.replace };
     let into = args.into.as_deref();
-    let (units, notes) = schedule.units(cluster, into);
+    let (units, notes) = schedule.units(cluster, into)?;
     // Notes go to standard error, because the unit files may be printed to standard output.
     notes.lines().for_each(|note| output::stderr(format!("note: {note}\n").as_bytes()));
     print_or_install(units, into)

@@ -182,7 +182,7 @@ pub(crate) fn schedule(
             return Err(KeysError::NotIssued(name.to_owned()).into());
         }
     }
-    print_or_install(units_of(cluster, &people.args()), directory)
+    print_or_install(units_of(cluster, &people.args())?, directory)
 }
 
 /// Prints a service and its timer, or writes them into a directory.

@@ -153,6 +153,9 @@ WantedBy=multi-user.target
 
 /// The sandboxing options for nodes and sidecars.
 ///
+/// `ProcSubset=pid` must not be set. It hides the boot ID, by which a node recognises that its disk
+/// may have been restored, and `/proc/meminfo`, from which it derives its memory limits.
+///
 /// The system call filter blocks the group `@resources`, but then allows `setpriority` from that
 /// group again, because a node needs it to run large requests at a low priority. Without
 /// capabilities, that call cannot raise a priority.
@@ -178,7 +181,6 @@ ProtectKernelLogs=yes
 ProtectKernelModules=yes
 ProtectKernelTunables=yes
 ProtectProc=invisible
-ProcSubset=pid
 RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
 RestrictNamespaces=yes
 RestrictRealtime=yes
@@ -244,10 +246,11 @@ pub(crate) fn is_low_port(address: &str) -> bool {
     port.is_some_and(|port: u16| (1..FIRST_FREE_PORT).contains(&port))
 }
 
-/// Quotes `text` as a single argument in a unit file. Newlines need no escaping, because inventory
-/// validation rejects them.
+/// Quotes `text` as a single argument in a unit file. systemd ends a line at either kind of line
+/// break, so both are escaped.
 pub(crate) fn quoted(text: &str) -> String {
     let escaped = text.replace('\\', r"\\").replace('"', "\\\"").replace('%', "%%");
+    let escaped = escaped.replace('\n', r"\n").replace('\r', r"\r");
     format!("\"{escaped}\"")
 }
 
@@ -279,6 +282,7 @@ mod tests {
         ] {
             assert!(text.lines().any(|found| found == line), "{line}:\n{text}");
         }
+        assert!(!text.contains("ProcSubset"), "the node could not read the boot ID");
         assert!(
             !text.contains("append:"),
             "systemd would open the file as root and follow symlinks"
@@ -307,6 +311,16 @@ mod tests {
         assert!(text("/run/user/db/c").contains("ProtectHome=read-only"));
         assert!(text("/var/tmp/c").contains("PrivateTmp=no"));
         assert!(!text("/homes/c").contains("ProtectHome"));
+    }
+
+    #[test]
+    fn no_path_adds_a_line_to_a_drop_in() {
+        let line_count =
+            |path: String| drop_in("c", Path::new(&path), &[]).unwrap().split(['\n', '\r']).count();
+        for character in (1..128).map(char::from) {
+            let path = format!("/data/{character}User=root{character}");
+            assert_eq!(line_count(path), line_count("/data/c".to_owned()), "{character:?}");
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ use crate::host::unit::{MARK, quoted};
 use crate::keys::KeysError;
 use crate::keys::files::write_text;
 use paxos_ssh_interface::files::environment;
+use paxos_ssh_interface::wire::error::Failure;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -122,19 +123,29 @@ fn quote_arg(text: &str) -> String {
 }
 
 /// Returns the cluster's renewal units. `more` holds extra arguments for `keys renew`.
-pub fn units_of(cluster: &Cluster, more: &[String]) -> [Unit; 2] {
+pub fn units_of(cluster: &Cluster, more: &[String]) -> Result<[Unit; 2], Failure> {
     of_cluster(cluster, &RENEW, &["keys", "renew", "--yes"], more)
 }
 
 /// Returns the units that run `paxos-ctl backup` with the extra arguments `more` on the schedule
 /// `calendar`. `suffix` is appended to the unit names.
-pub fn backup_units(cluster: &Cluster, calendar: &str, suffix: &str, more: &[String]) -> [Unit; 2] {
+pub fn backup_units(
+    cluster: &Cluster,
+    calendar: &str,
+    suffix: &str,
+    more: &[String],
+) -> Result<[Unit; 2], Failure> {
     let job =
         Job { name: "backup", suffix, description: "Back up", calendar, delay: Duration::ZERO };
     of_cluster(cluster, &job, &["backup"], more)
 }
 
-fn of_cluster(cluster: &Cluster, job: &Job<'_>, verb: &[&str], more: &[String]) -> [Unit; 2] {
+fn of_cluster(
+    cluster: &Cluster,
+    job: &Job<'_>,
+    verb: &[&str],
+    more: &[String],
+) -> Result<[Unit; 2], Failure> {
     let user = ownership::user_of_directory(&cluster.keys_dir);
     let user = user.unwrap_or_else(ownership::this_user);
     let mut args: Vec<String> = verb.iter().map(|arg| (*arg).to_owned()).collect();
@@ -144,20 +155,18 @@ fn of_cluster(cluster: &Cluster, job: &Job<'_>, verb: &[&str], more: &[String]) 
     let [mut service, timer] =
         units_for(job, &cluster.topology.cluster, &user, &cluster.own_binary, &args);
     if cluster.topology.origin.needs_ansible {
-        service.text.push_str(&ansible_settings());
+        service.text.push_str(&ansible_settings()?);
     }
-    [service, timer]
+    Ok([service, timer])
 }
 
 /// Returns the unit lines that let a service find Ansible, its configuration and its vault password
 /// in the same way as this process. Only variables that hold paths are copied, because every user
 /// can read a unit file.
-fn ansible_settings() -> String {
+fn ansible_settings() -> Result<String, Failure> {
     let mut lines = String::new();
     if let Ok(directory) = std::env::current_dir() {
-        let directory = directory.to_string_lossy().replace('%', "%%");
-        // With the `-`, the service also starts after the directory was deleted.
-        lines.push_str(&format!("WorkingDirectory=-{directory}\n"));
+        lines.push_str(&working_directory_line(&directory.to_string_lossy())?);
     }
     for name in
         ["PATH", "ANSIBLE_CONFIG", "ANSIBLE_VAULT_PASSWORD_FILE", "ANSIBLE_VAULT_IDENTITY_LIST"]
@@ -166,7 +175,18 @@ fn ansible_settings() -> String {
             lines.push_str(&format!("Environment={}\n", quoted(&format!("{name}={value}"))));
         }
     }
-    lines
+    Ok(lines)
+}
+
+/// Returns the `WorkingDirectory=` line. That setting has no quotes or escapes, so it cannot hold
+/// every path.
+fn working_directory_line(directory: &str) -> Result<String, Failure> {
+    if directory.contains(['\n', '\r']) || directory.ends_with(['\\', ' ', '\t']) {
+        let message = format!("a systemd unit cannot have the working directory {directory:?}");
+        return Err(Failure::usage(message, "run this command in another directory"));
+    }
+    // With the `-`, the service also starts after the directory was deleted.
+    Ok(format!("WorkingDirectory=-{}\n", directory.replace('%', "%%")))
 }
 
 /// Writes units into a directory, and returns their paths.
@@ -181,6 +201,24 @@ pub fn install(units: &[Unit], directory: &Path) -> Result<Vec<PathBuf>, KeysErr
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_path_adds_a_line_to_a_unit_or_removes_one() {
+        // A backslash at the end of a line joins it with the next line.
+        let line_count = |text: &str| text.replace("\\\n", "").split(['\n', '\r']).count() - 1;
+        let lines_with = |path: &str| {
+            let [service, _] = units("c", "ana", Path::new(path), &[format!("--keys-dir={path}")]);
+            line_count(&service.text)
+        };
+        for character in (1..128).map(char::from) {
+            let path = format!("/srv/{character}User=root{character}");
+            assert_eq!(lines_with(&path), lines_with("/srv"), "{character:?}");
+            match working_directory_line(&path) {
+                Ok(line) => assert_eq!(line_count(&line), 1, "{character:?}"),
+                Err(_) => assert!(!character.is_ascii_alphanumeric()),
+            }
+        }
+    }
 
     #[test]
     fn the_service_runs_the_command_as_it_was_given() {

@@ -46,6 +46,8 @@ units() {
     hangs_up
     say "hosts that are shut down and that lose their power come back with their nodes"
     hosts_come_back
+    say "a host boots from a snapshot of its disk, and no write is lost"
+    restored_disk
     if [ -z "$SLICE" ]; then
         say "two of the three hosts are lost, and their nodes come back with them"
         lost_for_a_while
@@ -131,6 +133,9 @@ sandboxed() {
         done
         [ "$(as_itself ls /proc | grep -c "^[0-9]")" -lt "$(ls /proc | grep -c "^[0-9]")" ] ||
             fail "sees what others run"
+        for file in /proc/sys/kernel/random/boot_id /proc/meminfo; do
+            [ "$(as_itself head -n 1 $file)" = "$(head -n 1 $file)" ] || fail "does not see $file"
+        done
         systemd-analyze security --no-pager --threshold="$4" "$1" >/run/exposed ||
             { cat /run/exposed >&2; fail "is exposed"; }
         rm /run/exposed
@@ -246,6 +251,42 @@ hosts_come_back() {
         [ "$(node "$name" paxos get greeting)" = hello ] || fail "$name has lost the greeting"
     done
     expect 0 ctl plan
+}
+
+# restored_disk: h1 and h2 acknowledge a write while h3 is stopped. Then all hosts lose power, and h2
+# boots from a snapshot that lacks the write. h2 and h3 are a majority, but must wait for h1.
+restored_disk() {
+    local name log=$PLACE/machines/h2/root/var/lib/paxos/testbed/log
+    expect 0 node h1 paxos put restored old
+    expect 0 ctl stop h2
+    cp -a "$log" "$PLACE/operator/snapshot"
+    expect 0 ctl start h2
+    healthy
+    expect 0 ctl stop h3
+    expect 0 node h1 paxos put restored acknowledged --timeout 25s
+    for name in $HOSTS; do
+        log_out "$name" || true
+        kill -KILL "$(cat "$PLACE/machines/$name/pid")"
+        forget_groups "$name"
+    done
+    # Overwriting the files keeps their birth times, as the restore of a disk does.
+    cp -a "$PLACE/operator/snapshot/." "$log"
+    for name in h2 h3; do boot "$name"; done
+    for name in h2 h3; do
+        awake "$name" operator
+        comes_to "$name" "${SERVES[@]}"
+    done
+    quietly 69 node h2 paxos get restored --timeout 5s
+    grep -q "host has booted" <<<"$(node h2 paxos status)" || fail "h2 does not say why it waits"
+    boot h1
+    awake h1 operator
+    comes_to h1 "${SERVES[@]}"
+    for name in $HOSTS; do
+        [ "$(node "$name" paxos get restored --timeout 25s)" = acknowledged ] ||
+            fail "$name has lost the acknowledged write"
+    done
+    healthy
+    ! grep "every start as a boot" "$log/../paxos.log" || fail "the unit hides the boot ID"
 }
 
 # lost_for_a_while: nodes that were given up run again as soon as their hosts do, until somebody

@@ -5,7 +5,7 @@
 use crate::disk::Log;
 use crate::node::driver::Driver;
 use crate::node::rollback::LogDoubts;
-use crate::node::rollback::identity::Recorder;
+use crate::node::rollback::identity::{Recorder, warn_of_missing_evidence};
 use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use paxos_ssh_interface::command::show::report::BOOT_WAIT_MAX;
@@ -25,6 +25,7 @@ pub(super) fn check_and_record(
     doubts: LogDoubts,
     directory: PathBuf,
 ) {
+    warn_of_missing_evidence(&directory);
     driver.distrust_log(doubts, BOOT_WAIT_MAX);
     tokio::spawn(keep_recorded(directory, driver.log_doubts()));
 }

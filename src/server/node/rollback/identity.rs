@@ -6,7 +6,7 @@
 //! rename keeps it. The segment is included because some tools restore files into the existing
 //! directory. Inode and device numbers are not used: a copy may get the same inode number, and a
 //! remount may change both numbers. On a file system without stable birth times, a reboot is
-//! detected but a copy is not.
+//! detected but a copy is not. If Linux hides the boot ID, every start counts as a reboot.
 //!
 //! Once a copy or a reboot has been detected, the file must not be updated until the node has
 //! checked its log with its peers. Otherwise the file would match the log again, and after a
@@ -16,6 +16,7 @@ use super::LogDoubts;
 use crate::disk::log::segment::{segment_number, segment_path};
 use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_core::paxos::rollback::wait::RollbackRisk;
+use paxos_ssh_interface::log::warn;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
@@ -78,6 +79,30 @@ fn birth_since_epoch(path: &Path) -> io::Result<Option<Duration>> {
     Ok(fs::metadata(path)?.created()?.duration_since(std::time::UNIX_EPOCH).ok())
 }
 
+fn boot_id() -> io::Result<String> {
+    match fs::read_to_string(BOOT_ID)?.trim() {
+        // A container may mask the file with `/dev/null`.
+        "" => Err(io::Error::other("the file is empty")),
+        id => Ok(id.to_owned()),
+    }
+}
+
+/// Logs a warning for each kind of rollback that this host gives the node no way to recognise.
+pub fn warn_of_missing_evidence(directory: &Path) {
+    match boot_id() {
+        Ok(_) => {}
+        Err(error) if cfg!(target_os = "linux") => warn!(
+            %error,
+            "cannot read {BOOT_ID}, so this node treats every start as a boot of its host, and \
+             waits for its peers before it votes; under systemd, remove ProcSubset=pid"
+        ),
+        Err(_) => warn!("this system has no boot ID, so a restored disk snapshot goes unnoticed"),
+    }
+    if let Ok(None) = birth(directory) {
+        warn!("the log's file system reports no birth times, so a copied log goes unnoticed");
+    }
+}
+
 /// Returns whether both birth times are known, and belong to different files.
 fn is_reborn(recorded: Option<u64>, found: Option<u64>) -> bool {
     recorded.zip(found).is_some_and(|(recorded, found)| {
@@ -120,13 +145,8 @@ impl LogIdentity {
         for entry in fs::read_dir(directory)? {
             segment = segment.max(segment_number(&entry?.file_name()).unwrap_or(0));
         }
-        let boot = match fs::read_to_string(BOOT_ID) {
-            Err(error) if error.kind() == ErrorKind::NotFound => None,
-            Err(error) if error.kind() == ErrorKind::PermissionDenied => None,
-            read => Some(read?.trim().to_owned()),
-        };
         Ok(LogIdentity {
-            boot,
+            boot: boot_id().ok(),
             directory_birth: birth(directory)?,
             segment,
             segment_birth: birth(&segment_path(directory, segment))?,
@@ -178,7 +198,11 @@ fn compare(directory: &Path, birth: Birth) -> io::Result<LogDoubts> {
     let risk = if is_copy {
         Some(RollbackRisk::Copy)
     } else {
-        let has_booted = recorded.boot.zip(found.boot).is_some_and(|(then, now)| then != now);
+        let has_booted = match recorded.boot.zip(found.boot) {
+            Some((then, now)) => then != now,
+            // Only Linux has a boot ID. If either is unknown there, a boot cannot be ruled out.
+            None => cfg!(target_os = "linux"),
+        };
         has_booted.then_some(RollbackRisk::Boot)
     };
     Ok(LogDoubts { risk, diverged_at: recorded.diverged_at.map(Slot) })

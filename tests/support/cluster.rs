@@ -243,11 +243,19 @@ impl Cluster {
     /// Starts a deployed node directly, without `paxos-ctl`. Does not wait until it is ready.
     #[track_caller]
     pub fn start_node(&self, node: &'static str) {
+        self.start_node_under(node, &[]);
+    }
+
+    /// Like `start_node`. `wrapper` is a command that executes its last arguments, or is empty.
+    #[track_caller]
+    pub fn start_node_under(&self, node: &'static str, wrapper: &[&str]) {
         assert_eq!(self.pid(node), None, "{node} is already running");
         let directory = self.directory(node);
         let log = fs::OpenOptions::new().append(true).open(directory.join("paxos.log"));
-        let mut command = without_user_settings(Command::new(directory.join("paxos")));
-        command.arg("node").arg("--config").arg(directory.join("config.yaml"));
+        let mut words = Vec::from_iter(wrapper.iter().map(PathBuf::from));
+        words.push(directory.join("paxos"));
+        let mut command = without_user_settings(Command::new(&words[0]));
+        command.args(&words[1..]).arg("node").arg("--config").arg(directory.join("config.yaml"));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.expect("the node has a log"));
         let child = ChildGuard(command.spawn().expect("the node's binary is installed"));
         let pid = child.0.id().to_string();

@@ -182,6 +182,10 @@ pub struct Facts {
     pub own_cas: Vec<PublicKey>,
     /// The acceptors that currently cannot vote, as reported by the nodes.
     pub voteless: Vec<String>,
+    /// Those of `voteless` whose own status confirms that their log is lost or outdated.
+    pub outdated: Vec<String>,
+    /// For each node that waits to check its log with its peers, its reason and its advice.
+    pub vote_waits: Vec<String>,
     /// The cluster version, if a node reported it.
     pub version: Option<u16>,
     /// The newest cluster version that the desired binaries of all nodes support, if it is known.

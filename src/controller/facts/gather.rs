@@ -6,7 +6,7 @@ use super::cluster::Cluster;
 use super::found::{Facts, MemberOptions, NodeFacts};
 use super::observe::client::{NodeClient, QUERY_TIMEOUT, access_reports, leader};
 use super::observe::faults::ClusterFaults;
-use super::observe::membership::{Membership, voteless};
+use super::observe::membership::{Membership, has_outdated_log, vote_waits, voteless};
 use super::old_releases::{must_be_supported, why_too_old};
 use super::omitted;
 use super::placement::homes::{drop_replaced, elsewhere, must_not_be_elsewhere};
@@ -435,6 +435,11 @@ fn query_running_nodes(
     facts.down = down.map(|member| member.name.clone()).collect();
 
     facts.voteless = voteless(&responses, facts.leader.as_deref());
+    let is_outdated = |name: &&String| {
+        responses.get(*name).is_some_and(|own| own.as_ref().is_ok_and(has_outdated_log))
+    };
+    facts.outdated = facts.voteless.iter().filter(is_outdated).cloned().collect();
+    facts.vote_waits = vote_waits(&responses);
     // If a node is stopped on its host but the leader reports it as connected, the leader must be
     // connected to a clone: another process with the same node identity. Remove such a node from
     // `voteless` (the nodes that cannot vote), because the leader's report is about the clone.

@@ -256,8 +256,7 @@ fn describe_lost_credentials() -> (String, String) {
 fn describe_no_vote(node: &str) -> (String, String) {
     let message = format!("{node} cannot vote, because its log is outdated or was lost");
     let hint = ctl_hint!(
-        "if its status says that it waits to vote, do what the status says; otherwise find the \
-         cause, then let it rejoin as a new voter: {}",
+        "find the cause in its status, then let it rejoin as a new voter: {}",
         "deploy --replace {node}"
     );
     (message, hint)

@@ -210,8 +210,8 @@ fn demotions_out_of_reach(topology: &Topology, facts: &Facts, now: &Membership) 
     topology.nodes.iter().filter_map(step).collect()
 }
 
-/// Returns the membership problems: acceptors that cannot vote and are not being replaced, or an
-/// inventory that lists no current member.
+/// Returns the membership problems: acceptors with an outdated log that are not being replaced, or
+/// an inventory that lists no current member.
 pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker> {
     let members = facts.members().map_or_else(Vec::new, |now| now.members);
     let is_unlisted = |member: &MemberRoles| topology.node(&member.name).is_none();
@@ -226,10 +226,11 @@ pub(super) fn member_blockers(topology: &Topology, facts: &Facts) -> Vec<Blocker
             && found.is_some_and(|found| found.log)
             && !facts.options.replace.contains(name)
     };
-    facts.voteless.iter().filter(is_blocked).cloned().map(Blocker::NoVote).collect()
+    facts.outdated.iter().filter(is_blocked).cloned().map(Blocker::NoVote).collect()
 }
 
-/// Returns plan notes about substitute voters and about members missing from the inventory.
+/// Returns plan notes about waiting nodes, substitute voters, and members missing from the
+/// inventory.
 pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&str]) -> Vec<String> {
     let Some(now) = facts.members() else { return Vec::new() };
     let awaited = awaited(topology, &now, usable);
@@ -257,7 +258,8 @@ pub(super) fn notes_on_members(topology: &Topology, facts: &Facts, usable: &[&st
         };
         Some(format!("{name} cannot be stopped from here ({why}): stop it on its host"))
     };
-    substitutes.chain(left_out.filter_map(|member| note(&member.name))).collect()
+    let left_out = left_out.filter_map(|member| note(&member.name));
+    facts.vote_waits.iter().cloned().chain(substitutes).chain(left_out).collect()
 }
 
 /// Returns the steps that change addresses, in the order of a rolling restart. As an exception,

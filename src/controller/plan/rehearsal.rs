@@ -116,7 +116,7 @@ struct SimulatedCluster {
     /// cannot be predicted.
     leader: Option<String>,
     down: BTreeSet<String>,
-    /// The acceptors that are running, but cannot vote because their logs are lost or outdated.
+    /// The acceptors that are running, but cannot vote at present.
     voteless: BTreeSet<String>,
     /// The members that the latest membership change removed. The cluster allows their names to be
     /// reused only after one more change.

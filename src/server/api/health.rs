@@ -114,7 +114,9 @@ fn disk(status: &NodeStatus) -> Check {
 }
 
 fn vote(status: &NodeStatus) -> Check {
-    let problem = if status.voteless.contains(&status.node) {
+    let problem = if status.vote_wait.is_some() {
+        Some("this node waits to vote until it has checked its log with its peers")
+    } else if status.voteless.contains(&status.node) {
         Some("its log is lost or may be outdated, so this node does not vote")
     } else if status.disk == DiskHealth::Full && status.roles.contains(&RoleName::Acceptor) {
         Some("its disk is full, so this node does not vote")

@@ -10,3 +10,4 @@ mod lost_roles;
 mod old_copies;
 mod old_version;
 mod recover;
+mod waiting;

@@ -6,8 +6,6 @@ use std::path::Path;
 use std::process::Command;
 use support::{Cluster, NODES, poll_until, run};
 
-const EARLIER_BOOT: &str = "an earlier boot";
-
 /// Copies the contents of a directory. Files that exist at the destination are overwritten in
 /// place, and so keep their birth times.
 fn copy_contents(from: &Path, to: &Path) {
@@ -15,31 +13,22 @@ fn copy_contents(from: &Path, to: &Path) {
 }
 
 /// Replaces the data directory of a stopped node with a copy of itself.
-fn move_directory(cluster: &Cluster, node: &str) {
+pub(super) fn move_directory(cluster: &Cluster, node: &str) {
     let (directory, copy) = (cluster.directory(node), cluster.path("moved"));
     copy_contents(&directory, &copy);
     fs::remove_dir_all(&directory).unwrap();
     fs::rename(&copy, &directory).unwrap();
 }
 
-/// Makes a stopped node believe that its host has booted since the node last ran.
-fn pretend_boot(cluster: &Cluster, node: &str) {
-    let path = cluster.directory(node).join("log/identity");
-    let mut identity: serde_json::Value =
-        serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-    identity["boot"] = EARLIER_BOOT.into();
-    fs::write(path, identity.to_string()).unwrap();
-}
-
 #[track_caller]
-fn wait_for_reason(cluster: &Cluster, node: &str, reason: &str) {
+pub(super) fn wait_for_reason(cluster: &Cluster, node: &str, reason: &str) {
     poll_until(&format!("the status of {node} says {reason:?}"), || {
         cluster.status(node).filter(|status| status.to_string().contains(reason))
     });
 }
 
 #[track_caller]
-fn assert_value(cluster: &Cluster, node: &str, value: &str) {
+pub(super) fn assert_value(cluster: &Cluster, node: &str, value: &str) {
     assert_eq!(cluster.paxos(node, "get key --timeout 25s").expect(0).stdout().trim(), value);
 }
 
@@ -113,32 +102,6 @@ fn the_command_in_the_status_ends_the_wait_of_a_copy() {
     command.arg("-F").arg(cluster.ssh_config()).args(["members", "accept-log", "node2"]);
     run(&mut command, b"").expect(0);
     assert_value(&cluster, "node2", "value");
-}
-
-#[test]
-#[ignore = "slow, so .ci/run runs it; the wait after a boot lasts a minute"]
-fn two_nodes_recover_from_a_power_cut_without_the_third() {
-    let _permit = permit::ordinary();
-    let cluster = Cluster::start();
-    cluster.paxos("node1", "put key value").expect(0);
-    NODES.iter().for_each(|node| cluster.kill(node));
-    pretend_boot(&cluster, "node1");
-    pretend_boot(&cluster, "node2");
-    std::thread::scope(|scope| {
-        // This command returns when the nodes have a leader.
-        scope.spawn(|| cluster.ctl(&["start", "node1", "node2"]).expect(0));
-        wait_for_reason(&cluster, "node1", "this node's host has booted");
-        cluster.paxos("node1", "get key --timeout 2s").expect(exit::NO_QUORUM);
-    });
-    assert_value(&cluster, "node1", "value");
-    poll_until("node2 has recorded the boot", || {
-        let identity = fs::read_to_string(cluster.directory("node2").join("log/identity"));
-        identity.ok().filter(|identity| !identity.contains(EARLIER_BOOT))
-    });
-    // A restart of the process does not wait again.
-    cluster.ctl(&["stop", "node2"]).expect(0);
-    cluster.start_node("node2");
-    assert_value(&cluster, "node1", "value");
 }
 
 /// Follows the section "The nodes have two histories" of the manual.

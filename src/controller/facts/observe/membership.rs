@@ -112,6 +112,20 @@ pub(crate) fn voteless(
     leader.or_else(|| newest(responses)).map_or_else(Vec::new, |status| status.voteless.clone())
 }
 
+/// Returns whether an acceptor in [`voteless`] has lost its log, or has an outdated one. Only its
+/// `own` status can show that, because a node that waits to vote looks the same to its peers, also
+/// after it has stopped and for a moment after its wait has ended.
+pub(crate) fn has_outdated_log(own: &StatusReport) -> bool {
+    let is_acceptor = own.roles.iter().any(|role| role == "acceptor");
+    own.vote_wait.is_none() && (own.voteless.contains(&own.node) || !is_acceptor)
+}
+
+/// Describes each node that waits to check its log with its peers, with the node's own advice.
+pub(crate) fn vote_waits(responses: &BTreeMap<String, NodeResponse>) -> Vec<String> {
+    let waiting = responses.values().flatten().filter(|status| status.vote_wait.is_some());
+    waiting.map(|status| format!("{} waits to vote: {}", status.node, status.next)).collect()
+}
+
 /// The desired and the actual state of a member, in that order. `None` means that the node is not a
 /// member.
 pub(crate) type MemberPair<'a> = (Option<&'a MemberRoles>, Option<&'a MemberRoles>);
@@ -193,6 +207,19 @@ mod tests {
         let none = [""; 0];
         assert_eq!(voteless(&responses, Some("node3")), none, "node3 did not respond");
         assert_eq!(voteless(&responses, None), none);
+    }
+
+    #[test]
+    fn only_a_node_that_neither_votes_nor_waits_has_an_outdated_log() {
+        use paxos_ssh_interface::command::show::report::VoteWait;
+        let voting = StatusReport { roles: vec!["acceptor".to_owned()], ..sample() };
+        let fenced = StatusReport { voteless: vec![voting.node.clone()], ..voting.clone() };
+        let without_members = StatusReport { roles: Vec::new(), ..sample() };
+        assert!(has_outdated_log(&fenced) && has_outdated_log(&without_members));
+        assert!(!has_outdated_log(&voting));
+        for wait in [VoteWait::Boot, VoteWait::Copy] {
+            assert!(!has_outdated_log(&StatusReport { vote_wait: Some(wait), ..fenced.clone() }));
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 use crate::desired::{NodeSpec, Topology};
 use crate::facts::observe::client::{NodeResponse, leader};
 use crate::facts::observe::faults::has_quorum;
+use crate::facts::observe::membership::vote_waits;
 use crate::facts::placement::homes::Elsewhere;
 use crate::host::HostState;
 use crate::plan::Blocker;
@@ -309,15 +310,6 @@ fn link_advice(seen: &Observed) -> Option<String> {
     })
 }
 
-/// Returns the hint of a blocker. A node that only waits to vote has its own advice.
-fn blocker_advice(blocker: &Blocker, seen: &Observed) -> String {
-    let Blocker::NoVote(name) = blocker else { return blocker.hint() };
-    match seen.status(name).filter(|status| status.vote_wait.is_some()) {
-        Some(status) => format!("{name}: {}", status.next),
-        None => blocker.hint(),
-    }
-}
-
 /// Returns advice for unresponsive nodes. Never suggests an action that `deploy` would refuse.
 fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if let Some(elsewhere) = seen.elsewhere.first() {
@@ -362,7 +354,8 @@ fn advice(nodes: &[NodeOverview], seen: &Observed) -> String {
     if !seen.starting.is_empty() {
         advice.push("wait until the starting nodes have read their logs".to_owned());
     }
-    advice.extend(seen.blockers.iter().map(|blocker| blocker_advice(blocker, seen)));
+    advice.extend(vote_waits(&seen.responses));
+    advice.extend(seen.blockers.iter().map(Blocker::hint));
     if advice.is_empty() {
         ctl_hint!("{} shows the log of a node", "logs NODE")
     } else {

@@ -112,7 +112,7 @@ impl fmt::Display for MemberFault {
             Cause::DiskFull => write!(f, "the disk of {node} is full"),
             Cause::LogDamaged => write!(f, "the log of {node} is damaged or was deleted"),
             Cause::Lagging => write!(f, "{node} is lagging"),
-            Cause::NoVote => write!(f, "{node} cannot vote: its log is lost or may be outdated"),
+            Cause::NoVote => write!(f, "{node} cannot vote"),
             Cause::NoStore => write!(f, "{node} has not built its store yet"),
             Cause::LinkDown { peer } => write!(f, "{node} cannot reach {peer}"),
             Cause::LinkStalled { peer } => {

@@ -278,7 +278,8 @@ pub struct StatusReport {
     pub revision: Option<u64>,
     /// The quorum sizes, and which acceptors are reachable.
     pub quorum: QuorumReport,
-    /// The acceptors that cannot vote because their logs were lost or are outdated.
+    /// The acceptors that cannot vote, because they wait to check their logs, or their logs were
+    /// lost or are outdated.
     #[serde(default)]
     pub voteless: Vec<String>,
     /// All members of the cluster.

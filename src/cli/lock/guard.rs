@@ -106,8 +106,6 @@ pub(super) struct Guard {
     link: Link,
     /// The command's exit status, once the guard has reported it.
     pub(super) command_status: Option<u8>,
-    /// Whether a signal has ended the command.
-    pub(super) was_killed: bool,
     /// Whether the covered processes were gone when the guard exited. `None` while it is running.
     pub(super) all_exited: Option<bool>,
 }
@@ -131,8 +129,7 @@ impl Guard {
         let reply: Result<Started, String> = reply.ok_or(io::ErrorKind::UnexpectedEof)?;
         let started = reply.map_err(io::Error::other)?;
         let group = Pid::from_raw(started.command).ok_or(io::ErrorKind::InvalidData)?;
-        let guard =
-            Guard { process, link, command_status: None, was_killed: false, all_exited: None };
+        let guard = Guard { process, link, command_status: None, all_exited: None };
         Ok((guard, Descendants::new(group, started.guard)))
     }
 
@@ -153,10 +150,7 @@ impl Guard {
             return std::future::pending().await;
         }
         match self.link.receive().await {
-            Some((status, was_killed)) => {
-                self.command_status = Some(status);
-                self.was_killed = was_killed;
-            }
+            Some(status) => self.command_status = Some(status),
             None => self.all_exited = Some(self.process.wait().await == 0),
         }
     }
@@ -281,10 +275,9 @@ impl GuardState {
         self.reaper.reap();
         if let Some(command) = &self.command {
             let Some(status) = command.status() else { return false };
-            let report = (status, command.was_killed());
             self.command = None;
             if let Some(link) = &mut self.link {
-                let _paxos_may_be_gone = link.send(&report).await;
+                let _paxos_may_be_gone = link.send(&status).await;
             }
         }
         match stage {

@@ -9,9 +9,9 @@ use super::descendants::{self, Descendants, POLL_INTERVAL, Scope};
 use super::guard::{Guard, Orders, Stage};
 use super::monitor::SignalMonitor;
 use super::terminal::{FOREGROUND_REQUEST, Terminal};
+use crate::output;
 use crate::paxos::child::Reaper;
 use crate::paxos::signals::{SUSPENDING, Sender, Signals, TERMINATING};
-use crate::{exit, output};
 use paxos_ssh_interface::command::words::recipe::HoldPlan;
 use paxos_ssh_interface::recipes::clock::Moment;
 use paxos_ssh_interface::recipes::lease::{HeldLease, lost};
@@ -47,7 +47,8 @@ pub(super) fn asks_to_stop(signal: Signal, sender: Sender, ignores_reload: bool)
 pub(super) struct Job {
     reaper: Reaper,
     descendants: Descendants,
-    /// The descendants that must exit. It widens to all of them when `paxos` is told to stop.
+    /// The descendants that must exit. It widens to all of them when the command fails, or when
+    /// `paxos` is told to stop.
     scope: Scope,
     guard: Guard,
     lease: Arc<HeldLease>,
@@ -185,10 +186,9 @@ impl Job {
         };
         self.take_terminal_back();
         self.check_ctrl_c().await;
-        // The terminal sends SIGHUP and SIGQUIT directly to the command, so `paxos` does not see
-        // them. If one of them killed the command, treat it as a request to stop all descendants.
-        let statuses = [Signal::HUP, Signal::QUIT].map(|signal| exit::by_signal(signal.as_raw()));
-        if self.guard.was_killed && statuses.contains(&status) {
+        // After any failure, a process in another session may be a worker that has lost its parent.
+        // The status cannot rule that out: `timeout` and `make` turn a signal into an exit code.
+        if status != 0 {
             self.scope = Scope::All;
         }
 
@@ -284,6 +284,9 @@ impl Job {
             Scope::Session => {
                 "; make the command wait for them, or start them with setsid to run without \
                  the lock"
+            }
+            Scope::All if self.guard.command_status != Some(0) => {
+                "; daemons keep running only if the command exits with 0"
             }
             Scope::All => "",
         };

@@ -14,7 +14,7 @@
 //!
 //! Invariant: `paxos lock` renews the lease, and does not release the lock, for as long as a
 //! covered process is running. All descendants are covered, with one exception: if the command
-//! exits by itself, those that have left its Unix session may keep running.
+//! exits with 0, those that have left its Unix session may keep running.
 
 mod descendants;
 pub(super) mod gate;

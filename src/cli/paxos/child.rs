@@ -90,11 +90,6 @@ impl Child {
         self.status.borrow().map(shell_status)
     }
 
-    /// Returns whether a signal has ended the child. Its status alone does not show that.
-    pub(crate) fn was_killed(&self) -> bool {
-        self.status.borrow().is_some_and(|status| status.signaled())
-    }
-
     /// Waits for the child to exit, and returns its status. Cancel safe.
     pub(crate) async fn wait(&self) -> u8 {
         // This fails only if the reaper is gone, in which case the status below is `None`.

@@ -90,23 +90,41 @@ fn every_descendant_exits_before_the_next_holder_starts() {
     });
 }
 
-#[test]
-fn a_command_that_exits_by_itself_leaves_only_its_daemons_running() {
-    let _permit = permit::ordinary();
-    let cluster = one_node();
+/// Runs a job that leaves a step and a daemon behind, and then ends with the command `end`.
+fn check_leftovers(cluster: &Cluster, name: &str, end: &str, status: i32) {
     let job = r#"
         step='echo $$ >$0; while [ -e $0 ]; do sleep 0.1; done'
-        timeout 600 sh -c "$step" step >/dev/null 2>&1 &
-        setsid sh -c "$step" daemon >/dev/null 2>&1 &
-        until [ -s step ] && [ -s daemon ]; do sleep 0.1; done; exit 129"#;
-    fs::write(cluster.path("job"), job).unwrap();
-    // A command that SIGHUP has killed would have the same status.
-    let output = sh(&cluster, "paxos lock m -- sh job").expect(129).output();
-    let pid = |name| fs::read_to_string(cluster.path(name)).unwrap().trim().to_owned();
-    assert!(output.contains(&format!("(pid {})", pid("step"))), "{output}");
-    assert!(!is_running(&pid("step")));
-    assert!(is_running(&pid("daemon")));
-    wait_for_key_count(&cluster, "m/", 0);
+        timeout 600 sh -c "$step" $0.step >/dev/null 2>&1 &
+        setsid sh -c "$step" $0.daemon >/dev/null 2>&1 &
+        until [ -s $0.step ] && [ -s $0.daemon ]; do sleep 0.1; done"#;
+    fs::write(cluster.path(name), format!("{job}; {end}")).unwrap();
+    let output = sh(cluster, &format!("paxos lock {name} --quiet -- sh {name}"));
+    let output = output.expect(status).output();
+    for (process, is_spared) in [("step", false), ("daemon", status == 0)] {
+        let pid = fs::read_to_string(cluster.path(&format!("{name}.{process}"))).unwrap();
+        let is_named = output.contains(&format!("(pid {})", pid.trim()));
+        assert_eq!(is_running(pid.trim()), is_spared, "the {process} after {end:?}");
+        assert_eq!(is_named, !is_spared, "the {process} after {end:?}: {output}");
+    }
+    wait_for_key_count(cluster, &format!("{name}/"), 0);
+}
+
+#[test]
+fn only_a_command_that_exits_with_zero_leaves_its_daemons_running() {
+    let _permit = permit::ordinary();
+    let cluster = &one_node();
+    let ends = [
+        ("exit 0", 0),
+        ("exit 1", 1),
+        ("kill -KILL $$", 137),
+        ("kill -TERM $$", 143),
+        ("exec timeout 0.1 sleep 600", 124),
+    ];
+    std::thread::scope(|scope| {
+        for (end, status) in ends {
+            scope.spawn(move || check_leftovers(cluster, &format!("job{status}"), end, status));
+        }
+    });
 }
 
 #[test]

@@ -11,6 +11,11 @@ use super::parts::{Part, put_parts};
 use super::range::{Item, Items, KeyRange, LeaseId, RangeRead, SortBy};
 use super::txn::{Attach, Compare, Op, OpResult, TXN_OPERATIONS_MAX, Target, Txn, TxnResult};
 use bytes::Bytes;
+use std::ops::RangeInclusive;
+
+/// The IDs that clients choose from for their leases: 16 hexadecimal digits, the first from 4 to 7.
+/// They are far above the IDs that the cluster assigns, which are derived from revisions.
+pub const RANDOM_LEASE_IDS: RangeInclusive<i64> = 1 << 62..=i64::MAX;
 
 /// The maximum number of holders of a semaphore. It is limited because a contender reads up to this
 /// many other keys each time it checks its position in the queue.
@@ -64,11 +69,19 @@ pub fn lock_of(key: &[u8]) -> Option<(&[u8], LeaseId)> {
     Some((&key[..slash], LeaseId(lease)))
 }
 
-/// Returns whether a key belongs to the queue of the lock `name`: it has a lease, and consists of
-/// `NAME/` and a hexadecimal number. The number need not be the key's lease, because
-/// `paxos lock --at-least` moves a key to a new lease.
+/// Returns the name of the lock in whose queue `key` is, if that key has the lease `lease`.
+///
+/// The key's last part must be the ID of that lease, or one of [`RANDOM_LEASE_IDS`]. The second
+/// form is needed because `paxos lock --at-least` moves a key to a new lease. Any other number,
+/// such as a date, was not written by a contender.
+pub fn queue_of(key: &[u8], lease: LeaseId) -> Option<&[u8]> {
+    let (name, id) = lock_of(key)?;
+    (id == lease || RANDOM_LEASE_IDS.contains(&id.0)).then_some(name)
+}
+
+/// Returns whether a key belongs to the queue of the lock `name`; see [`queue_of`].
 pub fn is_candidate(name: &[u8], item: &Item) -> bool {
-    item.lease.is_some() && lock_of(&item.key).is_some_and(|(lock, _)| lock == name)
+    item.lease.and_then(|lease| queue_of(&item.key, lease)) == Some(name)
 }
 
 /// Returns the value by which a queue is sorted. Keys that one transaction created have the same

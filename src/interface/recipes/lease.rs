@@ -7,12 +7,12 @@
 use super::clock::Moment;
 use super::{KvClient, is_transient, pause};
 use crate::wire::client_request::{
-    Contender, LeaseId, LeaseInfo, NOTE_BYTES_MAX, Request, Response, TxnResult, trusted_millis,
+    Contender, LeaseId, LeaseInfo, NOTE_BYTES_MAX, RANDOM_LEASE_IDS, Request, Response, TxnResult,
+    trusted_millis,
 };
 use crate::wire::error::{Code, Failure};
 use crate::wire::rpc::mismatch;
 use std::ffi::OsStr;
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -30,15 +30,11 @@ const EARLY_MAX: Duration = Duration::from_millis(500);
 /// constant is the upper limit of that margin.
 const STOP_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// The range for client-chosen lease IDs. It is far above the IDs that the cluster assigns, which
-/// are derived from revisions.
-const LEASE_IDS: RangeInclusive<i64> = 1 << 62..=i64::MAX;
-
 /// Chooses a random ID for a new lease. IDs assigned by the cluster would be unsafe, because a
 /// redeployed cluster assigns the same IDs again. A client that outlived the old cluster could then
 /// renew or revoke another client's lease.
 pub(super) fn random_id() -> LeaseId {
-    LeaseId(rand::random_range(LEASE_IDS))
+    LeaseId(rand::random_range(RANDOM_LEASE_IDS))
 }
 
 /// A held lease and the time of its last renewal.

@@ -28,6 +28,7 @@ pub(crate) use paxos_ssh_core::store::leases::filter::LeaseFilter;
 pub use paxos_ssh_core::store::leases::holders::LeaseHolder;
 pub(crate) use paxos_ssh_core::store::leases::holders::NOTE_BYTES_MAX;
 pub use paxos_ssh_core::store::leases::scope::{LoginName, Scope};
+pub(crate) use paxos_ssh_core::store::locks::RANDOM_LEASE_IDS;
 pub use paxos_ssh_core::store::locks::{
     Contender, Standing, first_of, holder_count, is_candidate, lock_of, lock_prefix,
     queue_position, trusted_millis,

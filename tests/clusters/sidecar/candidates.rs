@@ -18,17 +18,30 @@ enum Stray {
     Plain,
     NumberWithoutLease,
     LeasedWord,
+    /// A leased key whose name is this prefix and four digits.
+    LeasedNumber(&'static str),
     NestedLock,
 }
 
-const STRAYS: [Stray; 4] =
-    [Stray::Plain, Stray::NumberWithoutLease, Stray::LeasedWord, Stray::NestedLock];
+const STRAYS: [Stray; 9] = [
+    Stray::Plain,
+    Stray::NumberWithoutLease,
+    Stray::LeasedWord,
+    Stray::NestedLock,
+    // A date, a host, a negative number, and the neighbours of the random lease IDs.
+    Stray::LeasedNumber("2027"),
+    Stray::LeasedNumber("db"),
+    Stray::LeasedNumber("-"),
+    Stray::LeasedNumber("3fffffffffff"),
+    Stray::LeasedNumber("800000000000"),
+];
 
 #[derive(Debug, Clone, Copy)]
 enum Step {
     /// A client requests the lock.
     Join,
-    /// A candidate whose name is negative, and is not that of its lease, appears.
+    /// A candidate appears whose name is a random lease ID other than its own, as `--at-least`
+    /// leaves it.
     Foreign,
     /// One transaction writes this many stray keys.
     Write(Stray, u64),
@@ -86,6 +99,7 @@ impl Case<'_> {
             Stray::Plain => (format!("{name}/last-run{number}"), None),
             Stray::NumberWithoutLease => (format!("{name}/ffff{number}"), None),
             Stray::LeasedWord => (format!("{name}/worker{number}"), Some(lease)),
+            Stray::LeasedNumber(start) => (format!("{name}/{start}{number:04}"), Some(lease)),
             Stray::NestedLock => (format!("{name}/{number}/{lease}"), Some(lease)),
         };
         let mut put = json!({"op": "put", "key": key, "value": "stray"});
@@ -108,7 +122,7 @@ impl Case<'_> {
             }
             Step::Foreign => {
                 self.written += 1;
-                let key = format!("{}/-{:x}", self.name, self.written);
+                let key = format!("{}/{}{:015x}", self.name, 4 + self.written % 4, self.written);
                 let value = self.value();
                 self.write(vec![
                     json!({"op": "put", "key": key, "value": value, "lease": self.lease}),
@@ -198,7 +212,7 @@ fn generated_queues_ignore_stray_keys() {
             // `--show` reads 100 keys at first.
             4..=6 => {
                 let count = [1, 3, 120][random.below(3) as usize];
-                Step::Write(STRAYS[random.below(4) as usize], count)
+                Step::Write(STRAYS[random.below(STRAYS.len() as u64) as usize], count)
             }
             7 | 8 => Step::Delete(random.below(3) as usize),
             _ => Step::Detach(random.below(3) as usize),

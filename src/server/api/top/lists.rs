@@ -16,7 +16,7 @@ use bytes::Bytes;
 use paxos_ssh_core::store::events::Position;
 use paxos_ssh_core::store::history::lookback::Lookback;
 use paxos_ssh_core::store::leases::LeaseInfo;
-use paxos_ssh_core::store::locks::lock_of;
+use paxos_ssh_core::store::locks::{lock_of, queue_of};
 use paxos_ssh_core::store::range::{KeyRange, LeaseId};
 use paxos_ssh_core::store::request::{Request, Response};
 use paxos_ssh_interface::command::show::escape::{visible, visible_value};
@@ -202,12 +202,13 @@ fn locks_in(store: &StoreView, access: &Access, prefix: &[u8]) -> Locks {
         let mut keys: Vec<Bytes> = keys.take(keys_max).collect();
         budget = keys_max - keys.len();
         let is_shown = |key: &Bytes| key.starts_with(prefix) && access.may_read(key);
-        for (key, (name, id)) in keys.iter().filter_map(|key| Some((key, lock_of(key)?))) {
+        for (key, name) in keys.iter().filter_map(|key| Some((key, queue_of(key, lease.id)?))) {
             queues.entry(name.to_vec()).or_default().push((key.clone(), lease.id));
             // List the lock only if the key is attached to the lease whose ID is in the key's name,
             // as a lock's keys normally are. The exception is `paxos lock --at-least`, which
             // attaches the key to a new lease without renaming it.
-            if is_shown(key) && (id == lease.id || store.is_carried_over(lease.id)) {
+            let has_own_lease = lock_of(key).is_some_and(|(_, id)| id == lease.id);
+            if is_shown(key) && (has_own_lease || store.is_carried_over(lease.id)) {
                 names.insert(name.to_vec());
             }
         }

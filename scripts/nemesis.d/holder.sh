@@ -11,8 +11,9 @@ echo "$PAXOS_LOCK_TOKEN $1" >>ledger
 # A fenced write, through the sidecar at SOCKET: it stores the token in the key w/fence only if this
 # process still holds the lock. The write may fail, so its result is ignored here. Instead,
 # checks.py verifies in the history of w/fence that the tokens never decrease.
-printf 'if create-revision %s = %s\nthen put w/fence %s\n' \
-    "$PAXOS_LOCK_KEY" "$PAXOS_LOCK_TOKEN" "$PAXOS_LOCK_TOKEN" |
+printf 'if create-revision %s = %s\nif lease %s = %s\nthen put w/fence %s\n' \
+    "$PAXOS_LOCK_KEY" "$PAXOS_LOCK_TOKEN" "$PAXOS_LOCK_KEY" "$PAXOS_LOCK_LEASE" \
+    "$PAXOS_LOCK_TOKEN" |
     bin/paxos --socket "$3" txn --timeout 1s >/dev/null 2>&1 &
 step=0
 # To cut off a holder while it is working, faults.py creates the file `stay`, which keeps this loop

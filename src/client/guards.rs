@@ -97,8 +97,11 @@ impl Lock {
 
     /// Returns a comparison that is true only while this lock is held. Add it to a transaction to
     /// make the transaction conditional on the lock.
+    ///
+    /// The comparison requires that the lock's key is unchanged since its creation, and so still
+    /// has its lease and its position in the queue. Any write to that key makes it false.
     pub fn is_held(&self) -> Compare {
-        Compare::create_revision(&self.key, self.token)
+        Compare::revision(&self.key, self.token)
     }
 
     /// Returns the lock's lease. Keys attached to it are deleted when the lock is released or

@@ -1,6 +1,6 @@
 //! Tests the Rust and Python client libraries against a cluster of three nodes.
 
-use super::{Background, shell, wait_for_key_count};
+use super::{Background, one_node, shell, wait_for_key_count};
 use crate::permit;
 use paxos_ssh_client::blocking::Client;
 use paxos_ssh_client::{Attach, Compare, Error, KeyRange, LockOptions, Op, Txn, WatchOptions};
@@ -74,6 +74,28 @@ fn the_rust_client_renews_leases_and_reports_a_lost_lock() {
     cluster.nodes.iter().for_each(|node| cluster.signal(node, Signal::STOP));
     assert!(matches!(lock.lost(), Error::Lost(_)) && lock.is_lost());
     cluster.nodes.iter().for_each(|node| cluster.signal(node, Signal::CONT));
+}
+
+#[test]
+fn the_fence_of_the_rust_client_is_false_however_the_lock_has_passed_on() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let client = Client::open(cluster.ssh_config()).unwrap();
+    let other_lease = client.lease(Duration::from_secs(60)).unwrap();
+    for way in ["deleted", "without-lease", "with-other-lease"] {
+        let first = client.lock(way, LockOptions::default()).unwrap();
+        let key = format!("{way}/{}", first.lease());
+        let fenced = Txn { compares: vec![first.is_held()], ..Txn::default() };
+        assert!(client.txn(fenced.clone()).unwrap().succeeded, "{way}");
+        let change = match way {
+            "deleted" => Op::delete(&key),
+            "without-lease" => Op::put(&key, "page 3"),
+            _ => Op::put_with(&key, "page 3", Attach::Lease(other_lease.id())),
+        };
+        client.txn(Txn { then: vec![change], ..Txn::default() }).unwrap();
+        assert!(matches!(first.lost(), Error::Lost(_)), "{way}");
+        assert!(!client.txn(fenced).unwrap().succeeded, "{way}");
+    }
 }
 
 #[test]

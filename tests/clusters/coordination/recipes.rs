@@ -1,7 +1,7 @@
 //! Runs the commands of `docs/use/coordination.md` exactly as they are printed, so that the
 //! recipes on that page keep working. `haproxy.rs` runs the recipe for HAProxy.
 
-use super::{Background, sh, shell, wait_for_key_count};
+use super::{Background, one_node, sh, shell, wait_for_key_count};
 use crate::{exit, permit};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
@@ -113,10 +113,36 @@ fn the_recipes_work_as_typed() {
 
 fn a_stale_fencing_token_is_refused(cluster: &Cluster) {
     // The recipe creates the script `append`, and runs it under a lock to write to `ledger`.
-    let [fenced] = code_blocks("A fencing token");
+    let [fenced, _] = code_blocks("A fencing token");
     sh(cluster, fenced).expect(0);
     sh(cluster, "PAXOS_LOCK_TOKEN=1 ./append late").expect(1);
     assert_eq!(fs::read_to_string(cluster.path("ledger")).unwrap(), "paid\n");
+}
+
+#[test]
+fn the_fencing_condition_is_false_once_the_key_does_not_hold_the_lock() {
+    let _permit = permit::ordinary();
+    let cluster = &one_node();
+    let [_, transaction] = code_blocks("A fencing token");
+    fs::write(cluster.path("fenced"), transaction).unwrap();
+    sh(cluster, "paxos lock held -- sh fenced").expect(0);
+    // With its own lease, the script keeps running after the lock has passed on.
+    for (index, change) in [
+        "paxos put $PAXOS_LOCK_KEY page3",
+        "paxos put $PAXOS_LOCK_KEY page3 --ttl 1h",
+        "paxos delete $PAXOS_LOCK_KEY; paxos put $PAXOS_LOCK_KEY '' --lease $PAXOS_LOCK_LEASE",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let script = format!(
+            "set -ae; PAXOS_LOCK_LEASE=a{index}; PAXOS_LOCK_KEY=job{index}/a{index}
+            paxos lease grant 1h --id a{index}
+            PAXOS_LOCK_TOKEN=$(paxos lock job{index} --lease a{index})
+            sh fenced; {change}; ! sh fenced"
+        );
+        sh(cluster, &script).expect(0);
+    }
 }
 
 fn a_transaction_works_as_text_and_as_json(cluster: &Cluster) {

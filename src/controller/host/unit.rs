@@ -154,7 +154,10 @@ WantedBy=multi-user.target
 /// The sandboxing options for nodes and sidecars.
 ///
 /// `ProcSubset=pid` must not be set. It hides the boot ID, by which a node recognises that its disk
-/// may have been restored, and `/proc/meminfo`, from which it derives its memory limits.
+/// may have been restored, and `/proc/meminfo`, from which it derives its memory limits. A system
+/// container such as LXC mounts its own versions over these two files. Several options give the
+/// service a new `/proc`, in which systemd 252 omits those mounts, so `BindReadOnlyPaths=` restores
+/// them.
 ///
 /// The system call filter blocks the group `@resources`, but then allows `setpriority` from that
 /// group again, because a node needs it to run large requests at a low priority. Without
@@ -181,6 +184,7 @@ ProtectKernelLogs=yes
 ProtectKernelModules=yes
 ProtectKernelTunables=yes
 ProtectProc=invisible
+BindReadOnlyPaths=-/proc/sys/kernel/random/boot_id -/proc/meminfo
 RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX
 RestrictNamespaces=yes
 RestrictRealtime=yes

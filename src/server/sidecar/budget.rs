@@ -64,8 +64,8 @@ pub(super) struct Budget {
     pub(super) responses: Arc<Account>,
     /// Reserved for the results of writes in progress.
     results: Arc<Account>,
-    /// Output relayed from commands that run on a node. The sidecar cannot apply backpressure to
-    /// this output.
+    /// Output relayed from commands that run on a node, and the responses that a batch cannot write
+    /// yet. The sidecar cannot apply backpressure to this output.
     pub(super) relayed: Arc<Account>,
 }
 
@@ -199,6 +199,11 @@ impl<'a> Budgeted<'a> {
         limits: RequestLimits,
     ) -> Budgeted<'a> {
         Budgeted { budget, cluster, limits, reserved: Mutex::default() }
+    }
+
+    /// Returns the memory reservation of the last response.
+    pub(super) fn into_reserved(self) -> Option<Charge> {
+        self.reserved.into_inner()
     }
 }
 

@@ -8,7 +8,7 @@
 //! If the new certificate has the same permissions, the open connections move to it. Otherwise, the
 //! sidecar closes every connection that it opened with any earlier certificate. It then retries
 //! the interrupted requests, including those of watches and locks, with the new certificate.
-//! Commands that run on a node, such as `batch`, fail as if the node had crashed.
+//! Commands that run on a node, such as `logs --follow`, fail as if the node had crashed.
 
 use super::credentials::{self, Credentials};
 use super::delegate::Delegate;

@@ -13,8 +13,6 @@ use bytes::Bytes;
 use paxos_ssh_client::TIMEOUT_MAX;
 use paxos_ssh_core::store::view::KeyValue;
 use paxos_ssh_interface::command::show::answer::not_found;
-use paxos_ssh_interface::command::words::line::ParsedCommand;
-use paxos_ssh_interface::command::words::verb::Verb;
 use paxos_ssh_interface::recipes::{KvClient, PendingResponse};
 use paxos_ssh_interface::wire::client_request::{
     At, ClientRequest, Consistency, Item, KeyRange, Op, OpResult, RangeRead, Request, Response, Txn,
@@ -26,18 +24,6 @@ use std::time::{Duration, Instant};
 
 /// How long a response that has no revision may be delayed while the sidecar fetches a revision.
 const COVER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Returns whether a command from the sidecar's Unix socket can run as a single RPC call. Two kinds
-/// of data commands cannot:
-///
-/// * `list` needs one call per page.
-/// * A command with a timeout above `TIMEOUT_MAX` could be applied twice. RPC calls are retried
-///   until their deadline, but after `TIMEOUT_MAX` the cluster may have forgotten the request ID by
-///   which it detects a retry. Such a command is forwarded to a node as a command line instead.
-pub(super) fn is_call(line: &ParsedCommand) -> bool {
-    let Verb::Data(args) = &line.verb else { return false };
-    args.listing().is_none() && line.timeout <= TIMEOUT_MAX
-}
 
 /// Runs a request, with the timeout capped at [`TIMEOUT_MAX`]. The response never reflects an older
 /// revision than an earlier response from this sidecar.
@@ -219,25 +205,5 @@ impl KvClient for ClusterHandle {
 
     fn timeout(&self) -> Duration {
         self.timeout
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use paxos_ssh_interface::command::words::line::parse_command_line;
-
-    #[test]
-    fn requests_with_a_long_timeout_are_left_to_a_node() {
-        for (line, expected) in [
-            ("paxos get k", true),
-            ("paxos --timeout 60s put k v", true),
-            ("paxos --timeout 61s put k v", false),
-            ("paxos --timeout 1h get k", false),
-            ("paxos list", false),
-        ] {
-            let request = parse_command_line(line.as_bytes()).unwrap();
-            assert_eq!(is_call(&request), expected, "{line}");
-        }
     }
 }

@@ -24,11 +24,13 @@
 //! * A process that can open the sidecar's sockets has exactly the permissions of the sidecar's
 //!   certificate.
 
+mod batch;
 mod budget;
 mod calls;
 pub mod cluster;
 mod conditions;
 mod credentials;
+mod data;
 mod delegate;
 mod etcd;
 mod etcd_settings;

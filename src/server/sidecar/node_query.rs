@@ -1,12 +1,15 @@
 //! Runs a short command such as `status` or `health` on a node, and interprets its JSON response.
 
+use super::cluster::Cluster;
 use bytes::{Bytes, BytesMut};
 use futures::stream::{FuturesUnordered, StreamExt};
 use paxos_ssh_client::Client;
 use paxos_ssh_client::command::Command;
 use paxos_ssh_client::endpoint::{AskError, ChannelEvent};
 use paxos_ssh_client::ssh_config::Node;
+use paxos_ssh_interface::command::show::answer::LineId;
 use paxos_ssh_interface::command::words::line::ParsedCommand;
+use paxos_ssh_interface::command::words::recipe::Recipe;
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use serde_json::Value;
@@ -15,6 +18,10 @@ use std::time::Duration;
 /// The size limit for a node's response to a cluster query. It is large enough for `members` with
 /// thousands of nodes.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+
+/// How long after its timeout a command may still respond. The node's own error for a timeout is
+/// more informative than the sidecar's.
+const RESPONSE_GRACE: Duration = Duration::from_secs(2);
 
 /// After a failed health check, how long a ready sidecar searches for a healthy node before it
 /// becomes unready. This is longer than an election, and short enough for a request to wait.
@@ -141,6 +148,35 @@ pub(crate) async fn query_json(
         Some(error) => Err(serde_json::from_value(error.clone())
             .unwrap_or_else(|_| no_response("unknown error type"))),
     }
+}
+
+/// Runs `command` on a node as the only line of a batch, and returns the response with the ID `id`.
+pub(super) async fn run_batch_line(
+    cluster: &Cluster,
+    id: &LineId,
+    command: &ParsedCommand,
+) -> Result<Bytes, Failure> {
+    let mut line = command.to_line().split_off(b"paxos ".len());
+    line.push(b'\n');
+    let started = cluster.command(b"paxos batch --raw", command.timeout).await;
+    let mut batch = started.map_err(command_failure)?;
+    let exchange = async {
+        // If the node is gone, reading the response fails too.
+        let _node_is_gone = batch.channel.sender.send(line.into()).await;
+        let _node_is_gone = batch.channel.sender.eof().await;
+        let response = read_response(&mut batch).await?.text;
+        let rest = response.strip_prefix(br#"{"id":1,"#);
+        let rest = rest.ok_or_else(|| no_response("the response has no ID"))?;
+        Ok::<_, Failure>(Bytes::from([id.json_start().as_bytes(), rest].concat()))
+    };
+    let response = tokio::time::timeout(command.timeout + RESPONSE_GRACE, exchange).await;
+    response.unwrap_or_else(|_| Err(no_response("timed out"))).map_err(|failure| {
+        if !command.verb.is_write() || matches!(command.verb, Verb::Recipe(Recipe::Show { .. }, _))
+        {
+            return failure;
+        }
+        Failure::new(Code::UnknownOutcome, failure.message, "check whether the change was made")
+    })
 }
 
 async fn read_response(command: &mut Command) -> Result<JsonResponse, Failure> {

@@ -1,7 +1,7 @@
 //! Serves `paxos` commands (verbs) on the sidecar's local socket. Output, exit status and
 //! interrupts behave as they do on a node's own socket.
 //!
-//! - Reads and writes are sent to a node as RPC calls, if their timeout is at most `TIMEOUT_MAX`.
+//! - Reads and writes are sent to a node as RPC calls, also if they are lines of a batch.
 //! - Watches, locks, elections and `lease keep` run in the sidecar, and so share its failover.
 //! - Health probes report on the sidecar itself.
 //! - `config` commands are rejected.
@@ -12,15 +12,17 @@
 //! safe, or reports that the outcome is unknown. A command that may run indefinitely ends in the
 //! same way when a shutdown begins.
 
-use super::budget::{self, AS_TEXT, Budgeted, Prepaid, RequestLimits};
+use super::batch::Batch;
+use super::budget::{self, Prepaid};
 use super::cluster::{Cluster, command_failure};
+use super::data::DataCall;
 use super::limiter::{RequestLimiter, RequestPermit};
 use super::lists::Listing;
-use super::locks::forwarded::{Batch, Forwarded};
 use super::metrics::{Interface, Metrics};
 use super::streams::LockOutcome;
 use super::waits::WaitPermits;
 use super::{calls, keys, streams};
+use crate::api::batch::job::BatchOptions;
 use crate::api::command::{self, CommandError, unless_interrupted};
 use crate::api::exec::read_value;
 use crate::api::list::pages::ListPrinter;
@@ -42,10 +44,9 @@ use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::recipe::Recipe;
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::log::{debug, warn};
-use paxos_ssh_interface::recipes::{detached, key_leases};
+use paxos_ssh_interface::recipes::detached;
 use paxos_ssh_interface::transport::RPC_SUBSYSTEM;
 use paxos_ssh_interface::transport::client::{ChannelGone, ChannelReceiver, ChannelSender};
-use paxos_ssh_interface::wire::client_request::Request;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::pin::pin;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ use tokio::sync::mpsc;
 /// same time.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
-/// The timeout for fetching the node's revision after a forwarded list or batch.
+/// The timeout for fetching the node's revision after a forwarded command.
 ///
 /// The client's next read must not return older data than the forwarded command did. The sidecar
 /// does not parse that command's output, so it asks the node for the current revision. It sends the
@@ -85,6 +86,11 @@ fn is_endless(verb: &Verb) -> bool {
         Verb::Logs(query) => query.follow,
         _ => verb.is_batch() || matches!(verb, Verb::Top(..)),
     }
+}
+
+/// Returns whether a command runs as one RPC call. A list needs one call for each page.
+fn is_call(verb: &Verb) -> bool {
+    matches!(verb, Verb::Data(data) if data.listing().is_none())
 }
 
 impl Sessions for Verbs {
@@ -148,6 +154,8 @@ impl Verbs {
     ) {
         let started = Instant::now();
         let (request, format) = match line::parse_command_line(line) {
+            // The standard output of a batch holds only the responses to its lines.
+            Ok(request) if request.verb.is_batch() => (Ok(request), Format::Table),
             Ok(request) => {
                 let format = request.format.unwrap_or_default();
                 (Ok(request), format)
@@ -170,7 +178,7 @@ impl Verbs {
                 Err(settings_of_a_node().into())
             }
             (_, Err(busy)) => Err(busy.clone().into()),
-            (Ok(request), Ok(_)) if keys::is_call(&request) => {
+            (Ok(request), Ok(_)) if is_call(&request.verb) => {
                 self.call(request, stdin, &output, unread).await
             }
             (Ok(request), Ok(_)) if matches!(request.verb, Verb::Recipe(Recipe::Take(..), _)) => {
@@ -185,6 +193,18 @@ impl Verbs {
                     Some(ended) => ended.map_err(|it| CommandError::of_recipe(&recipe, it)),
                     None => Err(CommandError::Disconnected),
                 }
+            }
+            (Ok(ParsedCommand { verb: Verb::Batch { window, raw }, timeout, .. }), Ok(_)) => {
+                let batch = Batch {
+                    cluster: &self.cluster,
+                    limiter: &self.limiter,
+                    output: &output,
+                    unread,
+                };
+                let serving = Box::pin(batch.serve(BatchOptions { window, raw, timeout }, stdin));
+                let running = unless_interrupted(&output, serving);
+                let ended = closing.run_until_cancelled(running).await;
+                ended.unwrap_or(Err(CommandError::Disconnected))
             }
             (Ok(request), Ok(_)) if is_endless(&request.verb) => {
                 let running = Box::pin(self.forward(request, stdin, &output));
@@ -262,29 +282,19 @@ impl Verbs {
         let responding = async {
             let budget = &self.limiter.budget;
             let _value = read_value(&mut verb, stdin, Some(&budget.requests)).await?;
-            let Verb::Data(DataCommand { client_request: mut call, raw, .. }) = verb else {
+            let Verb::Data(DataCommand { client_request: request, raw, .. }) = &verb else {
                 unreachable!("`is_call` accepts only data commands")
             };
-            let limits = RequestLimits::of_call(timeout, AS_TEXT);
-            // The JSON output of `get` includes the key's lease, which takes more than one request.
-            if matches!((&call.request, format), (Request::Get { .. }, Some(Format::Json))) {
-                self.cluster.floor().apply_to(&mut call.request);
-                let cluster = Budgeted::new(budget, &self.cluster, limits);
-                let answer = Box::pin(key_leases::get(&cluster, &call.request)).await?;
-                return Ok((budget::render(&answer, Format::Json, unread), answer.exit()));
-            }
-            // Sending the request may give it an id, so decide this first.
-            let may_detach = detached::needs_check(&call);
-            let (mut response, _reserved) = budget.send(&self.cluster, &mut call, limits).await?;
-            budget::complete(&self.cluster, &call.request, &mut response, timeout).await?;
-            let answer = CommandResult::of(call.request, response, raw);
+            let format = format.unwrap_or_default();
+            let call = DataCall { cluster: &self.cluster, budget, request, format, raw: *raw };
+            let (answer, _reserved) = call.run(timeout).await?;
             let cluster = Prepaid(&self.cluster, timeout);
-            if may_detach
+            if detached::needs_check(request)
                 && let Some(warning) = Box::pin(detached::warning(&cluster, &answer)).await
             {
                 let _gone = send_stderr(output, warning.into()).await;
             }
-            let chunks = budget::render(&answer, format.unwrap_or_default(), unread);
+            let chunks = budget::render(&answer, format, unread);
             Ok::<_, Failure>((chunks, answer.exit()))
         };
         // An interrupt cancels only the request. A result that has arrived is sent in full.
@@ -301,26 +311,17 @@ impl Verbs {
         output: &Output,
     ) -> Result<u8, CommandError> {
         let shows_keys = request.verb.accesses_data();
-        let batch = Batch::of(&self.cluster, &request);
-        // Set if the command is a delete that must be tracked until its outcome is known, because
-        // it could release a lock if it were applied late. See `locks::forwarded`.
-        let mut delete = None;
         let starting = async {
             if shows_keys {
                 keys::sync_revision_floor(&self.cluster, request.timeout).await?;
             }
-            delete = Forwarded::begin(&self.cluster, &request, async {}).await?;
             Ok::<_, Failure>(self.start_at_node(request).await)
         };
         let started = unless_interrupted(output, pin!(starting)).await?;
         match started {
             Ok(command) => {
                 let memory = &self.limiter.budget.relayed;
-                let exit = relay_command(command, stdin, output, memory, batch.as_ref()).await;
-                let unknown = [Code::UnknownOutcome.exit(), Code::Interrupted.exit()];
-                if let Some(delete) = delete {
-                    delete.end(exit.is_some_and(|exit| !unknown.contains(&exit)));
-                }
+                let exit = relay_command(command, stdin, output, memory).await;
                 if shows_keys {
                     let has_client_left = output.gone().now_or_never().is_some();
                     self.cover_output(exit.is_none() && !has_client_left).await;
@@ -329,13 +330,7 @@ impl Verbs {
             }
             // The node may have received the command, so the outcome is unknown.
             Err(AskError::Broken(_)) => Err(CommandError::Disconnected),
-            Err(error) => {
-                // The command was never sent, so the outcome of its delete is definite.
-                if let Some(delete) = delete {
-                    delete.end(true);
-                }
-                Err(command_failure(error).into())
-            }
+            Err(error) => Err(command_failure(error).into()),
         }
     }
 
@@ -355,10 +350,9 @@ impl Verbs {
     async fn start_at_node(&self, mut request: ParsedCommand) -> Result<Command, AskError> {
         let deadline = Instant::now() + request.timeout;
         let should_retry = request.verb.accesses_data();
-        // The loop below subtracts the time spent connecting from the command's timeout. There are
-        // two exceptions: a batch, whose timeout applies to each line separately, and a command
-        // that streams indefinitely.
-        let is_long_lived = request.verb.is_batch() || request.verb.ignores_timeout();
+        // The loop below subtracts the time spent connecting from the command's timeout. The
+        // exception is a command that streams indefinitely.
+        let is_long_lived = request.verb.ignores_timeout();
         let mut backoff = Backoff::default();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
@@ -403,29 +397,20 @@ async fn relay_command(
     stdin: Stdin,
     output: &Output,
     memory: &Arc<Account>,
-    batch: Option<&Batch<'_>>,
 ) -> Option<u8> {
     let Command { channel, connection: _open, .. } = command;
     let sender = channel.sender;
-    let mut relaying = pin!(relay(channel.receiver, output, memory, batch));
+    let mut relaying = pin!(relay(channel.receiver, output, memory));
     let feeding = async {
-        match batch {
-            Some(batch) => batch.feed(stdin, &sender).await?,
-            None => _ = feed(stdin, &sender).await,
-        }
+        let _node_is_gone = feed(stdin, &sender).await;
         // When the input ends, keep waiting instead of interrupting the command. The client still
         // expects its response.
-        std::future::pending::<Result<(), Failure>>().await
+        std::future::pending::<()>().await;
     };
     let interrupted = async {
         tokio::select! {
             () = output.gone() => {}
-            // The sidecar cannot reject just one line, because the node numbers the lines and
-            // responds to each. So the whole batch fails.
-            Err(failure) = feeding => {
-                warn!("closed a batch, because {}", failure.message);
-                output.cut_off();
-            }
+            () = feeding => {}
         }
         let _node_is_gone = sender.interrupt().await;
     };
@@ -443,18 +428,13 @@ async fn relay(
     mut receiver: ChannelReceiver,
     output: &Output,
     memory: &Arc<Account>,
-    batch: Option<&Batch<'_>>,
 ) -> Option<u8> {
     let backlog = memory.child(usize::MAX, SMALL_BYTES);
     let (queue, mut queued) = mpsc::channel(RELAYED_CHUNKS_MAX);
     let receiving = async {
         loop {
             let held = |bytes: Bytes| backlog.has_capacity().then(|| backlog.hold(bytes.into()));
-            let received = receiver.next().await;
-            if let (Some(batch), ChannelEvent::Stdout(bytes)) = (batch, &received) {
-                batch.observe(bytes);
-            }
-            let (event, is_last) = match received {
+            let (event, is_last) = match receiver.next().await {
                 ChannelEvent::Stdout(bytes) => (held(bytes).map(ChannelEvent::Stdout), false),
                 ChannelEvent::Stderr(bytes) => (held(bytes).map(ChannelEvent::Stderr), false),
                 last => (Some(last), true),

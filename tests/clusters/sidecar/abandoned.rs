@@ -139,20 +139,20 @@ impl Apis {
             }
             Release::Command => {
                 let mut command = self.0.paxos_command();
-                command.args(["delete", &key, "--timeout", "60s"]);
+                command.args(["delete", &key, "--timeout", "10m"]);
                 return Open::Process { _child: Background::start(&mut command) };
             }
             Release::Batch => {
                 let mut batch = batch.unwrap();
                 let input = batch.process.0.stdin.as_mut().unwrap();
-                writeln!(input, "delete {key} --timeout 60s --request-id r{lease}").unwrap();
+                writeln!(input, "delete {key} --timeout 60s").unwrap();
                 return Open::Process { _child: batch };
             }
         };
         Open::Connection { _stream }
     }
 
-    /// Starts a batch, and waits until a node serves it.
+    /// Starts a batch, and waits until it is served.
     fn open_batch(&self) -> Background {
         let mut batch = Background::start(self.0.paxos_command().arg("batch"));
         writeln!(batch.process.0.stdin.as_mut().unwrap(), "# comment\n\nget none").unwrap();
@@ -290,10 +290,9 @@ fn a_batch_may_delete_and_lock_one_key_again_and_again() {
     let cluster = one_node();
     let apis = Apis::start(&cluster);
     apis.grant(0xa1).expect(200);
-    // There are more deletes in a row than the sidecar sends without a response.
     let round = "lock job --lease a1\n# comment\n\nnonsense\ndelete job/a1\n";
     let input = [round.repeat(20), "delete none\n".repeat(1000), round.to_owned()].concat();
-    // The node refuses this last delete, because it has no line end.
+    // The sidecar refuses this last delete, because it has no line end.
     let input = input + "delete job/a1";
     let output = apis.0.paxos(&[b"batch", b"--window=64"], input.as_bytes()).stdout();
     assert_eq!(output.lines().count(), 21 * 3 + 1001);

@@ -140,19 +140,15 @@ fn check_stalled_readers(cluster: &Cluster, sidecar: &Sidecar) {
     let list =
         || start_stalled_command(sidecar, &["--timeout=60s", "list", "large/"], Stdio::null());
     let mut lists = [list(), list(), list()];
-    // Batch output has no backpressure, so a client that stops reading is disconnected.
+    // These batches together keep more responses than the sidecar has memory for.
     std::fs::write(cluster.path("batch"), "get large/0\n".repeat(200)).unwrap();
-    let mut batch = start_stalled_command(
-        sidecar,
-        &["batch"],
-        std::fs::File::open(cluster.path("batch")).unwrap().into(),
-    );
-    let log = || std::fs::read_to_string(cluster.path("sidecar.log")).unwrap();
-    poll_until("the batch is disconnected", || {
-        log().contains("disconnected a client").then_some(())
+    let batches = [(); 12].map(|()| {
+        let input = std::fs::File::open(cluster.path("batch")).unwrap();
+        start_stalled_command(sidecar, &["batch", "--window=1024", "--timeout=60s"], input.into())
     });
-    std::io::copy(batch.0.stdout.as_mut().unwrap(), &mut std::io::sink()).unwrap();
-    assert!(!batch.0.wait().unwrap().success());
+    let log = || std::fs::read_to_string(cluster.path("sidecar.log")).unwrap();
+    poll_until("a batch is disconnected", || log().contains("disconnected a client").then_some(()));
+    drop(batches);
     sidecar.request("DELETE /v1/kv/large/9").expect(200);
     let text = std::io::read_to_string(lists[0].0.stdout.take().unwrap()).unwrap();
     assert_eq!((text.lines().count(), lists[0].0.wait().unwrap().code()), (60, Some(0)));

@@ -11,6 +11,7 @@ mod writers;
 // Tests.
 mod abandoned;
 mod api;
+mod batch;
 mod candidates;
 mod commands;
 mod credentials;

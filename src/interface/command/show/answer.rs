@@ -124,6 +124,17 @@ pub enum LineId {
     Number(u64),
 }
 
+impl LineId {
+    /// Returns the start of a response, up to the comma after its ID.
+    pub fn json_start(&self) -> String {
+        let id = match self {
+            LineId::Given(id) => serde_json::Value::from(id.as_str()),
+            LineId::Number(number) => serde_json::Value::from(*number),
+        };
+        format!("{{\"id\":{id},")
+    }
+}
+
 impl CommandResult {
     /// Converts a response from the store. If `raw` is set, a value is printed without a newline.
     pub fn of(request: Request, response: Response, raw: bool) -> CommandResult {

@@ -12,32 +12,32 @@ use paxos_ssh_interface::command::words::txn::{
     at, deletes, encoding_failure, unterminated_removal,
 };
 use paxos_ssh_interface::files::encoding;
-use paxos_ssh_interface::wire::client_request::Request;
+use paxos_ssh_interface::wire::client_request::{ClientRequest, Request};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::Duration;
 
 /// The options of a batch.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::api) struct BatchOptions {
+pub(crate) struct BatchOptions {
     /// The maximum number of concurrent requests.
-    pub(in crate::api) window: usize,
+    pub(crate) window: usize,
     /// Whether to treat the input as raw bytes, even if it starts with a byte-order mark.
-    pub(in crate::api) raw: bool,
+    pub(crate) raw: bool,
     /// The timeout for lines that do not specify one.
-    pub(in crate::api) timeout: Duration,
+    pub(crate) timeout: Duration,
 }
 
 /// A parsed line that needs a response.
-pub(super) struct Job {
-    pub(super) id: LineId,
-    pub(super) request: Result<ParsedCommand, Failure>,
+pub(crate) struct Job {
+    pub(crate) id: LineId,
+    pub(crate) request: Result<ParsedCommand, Failure>,
     /// The text of the line if the request is a read, so that the read can be repeated.
     pub(super) read: Option<Vec<u8>>,
     /// The approximate memory used by the line and its parsed request.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
     /// Set if the line shows that the input is damaged or in the wrong format. The batch then ends
     /// with this error, because the following lines may not be what the user meant to run.
-    pub(super) input_failure: Option<Box<Failure>>,
+    pub(crate) input_failure: Option<Box<Failure>>,
 }
 
 impl Job {
@@ -48,6 +48,15 @@ impl Job {
         options: BatchOptions,
         executor: &Executor<impl Backend>,
         access: &Access,
+    ) -> Option<Job> {
+        Job::parse(line, options, |request| executor.admit_counted(access, request))
+    }
+
+    /// Like [`Job::new`], but checks a data request with `admit`.
+    pub(crate) fn parse(
+        line: InputLine,
+        options: BatchOptions,
+        admit: impl FnOnce(&ClientRequest) -> Result<(), Failure>,
     ) -> Option<Job> {
         let (id, mut request) = if line.is_truncated {
             let id = request::split_id(&line.bytes).ok().and_then(|(id, _)| id);
@@ -64,7 +73,7 @@ impl Job {
             input_failure = Some(Box::new(at(&context, failure.clone())));
             request = Err(failure);
         } else if let Ok(ParsedCommand { verb: Verb::Data(args), .. }) = &request
-            && let Err(failure) = executor.admit_counted(access, &args.client_request)
+            && let Err(failure) = admit(&args.client_request)
         {
             request = Err(failure);
         }

@@ -14,8 +14,8 @@ pub(crate) struct InputLine {
     /// The line number, starting at 1.
     pub(super) number: u64,
     /// The line without its line feed. For an overlong line (`is_truncated`), only the beginning.
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) is_truncated: bool,
+    pub(super) bytes: Vec<u8>,
+    pub(super) is_truncated: bool,
     /// Whether the input starts with a byte-order mark. If so, its lines are checked for encoding
     /// errors. Otherwise a line may contain any bytes.
     pub(super) is_text: bool,
@@ -27,10 +27,6 @@ pub(crate) struct InputLine {
 
 #[derive(Default)]
 pub(crate) struct Lines {
-    /// The length above which a line is truncated.
-    bytes_max: usize,
-    /// Whether such a line ends the input, instead of being skipped up to its line feed.
-    ends_at_limit: bool,
     decoder: Decoder,
     ends: LineEnds,
     buffer: Vec<u8>,
@@ -44,23 +40,19 @@ pub(crate) struct Lines {
     number: u64,
     /// Whether `end` has added the line feed of the last line.
     is_unterminated: bool,
-    pub(super) has_ended: bool,
+    pub(crate) has_ended: bool,
 }
 
 impl Lines {
     /// Creates a splitter that returns an overlong line as soon as it exceeds the limit, because
     /// that line may be endless. It is the last line.
-    pub(super) fn new(raw: bool) -> Lines {
-        Lines { ends_at_limit: true, ..Lines::with_limit(raw, LINE_BYTES_MAX) }
-    }
-
-    pub(crate) fn with_limit(raw: bool, bytes_max: usize) -> Lines {
+    pub(crate) fn new(raw: bool) -> Lines {
         let decoder = if raw { Decoder::of_bytes() } else { Decoder::default() };
-        Lines { bytes_max, decoder, ..Lines::default() }
+        Lines { decoder, ..Lines::default() }
     }
 
     /// Returns the number of buffered bytes that have not been returned as lines yet.
-    pub(super) fn waiting_bytes(&self) -> usize {
+    pub(crate) fn waiting_bytes(&self) -> usize {
         self.buffer.len() - self.consumed
     }
 
@@ -82,7 +74,7 @@ impl Lines {
     }
 
     /// Shrinks the buffer after a long line.
-    pub(super) fn shrink(&mut self) {
+    pub(crate) fn shrink(&mut self) {
         self.drop_consumed();
         self.buffer.shrink_to_fit();
     }
@@ -100,17 +92,14 @@ impl Lines {
             self.buffer.push(b'\n');
             self.is_unterminated = true;
         }
-        self.is_truncated |= self.searched - self.consumed > self.bytes_max;
+        self.is_truncated |= self.searched - self.consumed > LINE_BYTES_MAX;
         // Discard all of an overlong line except its beginning.
         if self.is_truncated {
-            self.buffer.drain(self.consumed + HEAD_BYTES..self.searched);
             self.searched = self.consumed + HEAD_BYTES;
-            if self.ends_at_limit {
-                self.buffer.truncate(self.searched);
-                self.buffer.push(b'\n');
-                self.ends.close_quote();
-                self.has_ended = true;
-            }
+            self.buffer.truncate(self.searched);
+            self.buffer.push(b'\n');
+            self.ends.close_quote();
+            self.has_ended = true;
         }
     }
 
@@ -138,21 +127,22 @@ mod tests {
     fn lines_are_the_same_however_their_input_is_split() {
         let most = LINE_BYTES_MAX;
         let cut = (HEAD_BYTES, true);
-        let lengths = [3, 0, most, most + 1, 5, most + 99_999];
+        let lengths = [3, 0, most, most + 1, 5];
         let input = lengths.map(|length| vec![b'x'; length]).join(&b'\n');
         for chunk_bytes in [1000, most, input.len()] {
-            let mut lines = Lines::with_limit(false, most);
+            let mut lines = Lines::new(false);
             let mut got = Vec::new();
             for chunk in input.chunks(chunk_bytes) {
                 lines.push(chunk);
                 got.extend(std::iter::from_fn(|| lines.next()));
                 assert!(lines.waiting_bytes() <= most);
+                if lines.has_ended {
+                    break;
+                }
             }
-            lines.end();
-            got.extend(std::iter::from_fn(|| lines.next()));
             let got: Vec<_> =
                 got.iter().map(|line| (line.bytes.len(), line.is_truncated)).collect();
-            assert_eq!(got, [(3, false), (0, false), (most, false), cut, (5, false), cut]);
+            assert_eq!(got, [(3, false), (0, false), (most, false), cut]);
         }
     }
 }

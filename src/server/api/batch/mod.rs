@@ -15,7 +15,7 @@
 //! * [`task`] writes all other responses, and runs commands that take several steps.
 
 mod input;
-mod job;
+pub(crate) mod job;
 mod line_ends;
 pub(crate) mod lines;
 mod task;

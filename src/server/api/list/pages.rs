@@ -6,7 +6,7 @@ use crate::api::{send_failure, send_stderr};
 use crate::network::server::session::Output;
 use bytes::Bytes;
 use paxos_ssh_interface::command::show::answer::{
-    Page, Record, write_record_with_lease, write_row,
+    LineId, Page, Record, write_record_with_lease, write_row,
 };
 use paxos_ssh_interface::command::show::escape::printable;
 use paxos_ssh_interface::command::words::request::Format;
@@ -32,18 +32,28 @@ pub(crate) fn rest_of(scan: &Scan, page: &Page) -> Option<Scan> {
 /// Renders a list piece by piece, as the rows of a table or as one JSON object.
 pub(crate) struct ListPrinter {
     format: Format,
+    /// The ID of the line, if the list is a response of a batch.
+    id: Option<LineId>,
     has_begun: bool,
     has_keys: bool,
 }
 
 impl ListPrinter {
     pub(crate) fn new(format: Format) -> ListPrinter {
-        ListPrinter { format, has_begun: false, has_keys: false }
+        ListPrinter { format, id: None, has_begun: false, has_keys: false }
+    }
+
+    pub(crate) fn in_batch(id: &LineId) -> ListPrinter {
+        ListPrinter { id: Some(id.clone()), ..ListPrinter::new(Format::Json) }
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.has_begun
     }
 
     /// Continues a JSON list whose first keys have already been printed.
     pub(crate) fn continuing_json() -> ListPrinter {
-        ListPrinter { format: Format::Json, has_begun: true, has_keys: true }
+        ListPrinter { format: Format::Json, id: None, has_begun: true, has_keys: true }
     }
 
     /// Returns whether the output shows each key's lease, which may take further requests.
@@ -53,7 +63,10 @@ impl ListPrinter {
 
     pub(crate) fn begin_page(&mut self, out: &mut Vec<u8>, revision: u64) {
         if self.format == Format::Json && !self.has_begun {
-            out.extend(format!("{{\"ok\":true,\"revision\":{revision},\"items\":[").as_bytes());
+            let start = self.id.as_ref().map_or("{".to_owned(), LineId::json_start);
+            out.extend(
+                format!("{start}\"ok\":true,\"revision\":{revision},\"items\":[").as_bytes(),
+            );
         }
         self.has_begun = true;
     }

@@ -7,10 +7,8 @@
 //! * [`pending`] tracks the writes that can still be applied. Before a conflicting request is sent,
 //!   it makes sure that they have either been applied or never will be. [`steps`] decides which
 //!   writes conflict.
-//! * [`forwarded`] does the same for the commands that the sidecar passes to a node as text.
 //! * This file runs a client's request for a lock, and removes its key from the queue afterwards.
 
-pub(super) mod forwarded;
 pub(super) mod pending;
 mod replaced_ids;
 mod steps;

@@ -23,10 +23,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long after its timeout a write with an unknown outcome counts as lost, if it has no request
-/// id by which it could be settled.
-const LOST_AFTER: Duration = Duration::from_secs(120);
-
 /// The memory limit for tracking writes with an unknown outcome. Above the limit, a new delete must
 /// settle the oldest of those writes before it is sent.
 const UNKNOWN_BYTES_MAX: usize = 4 << 20;
@@ -45,17 +41,12 @@ const COMPARISONS_MAX: usize = 1 << 16;
 #[derive(Clone)]
 enum State {
     InProgress,
-    /// The write has an unknown outcome.
-    ///
-    /// Without a request id the write cannot be settled, and counts as lost from `until` on.
-    Unknown {
-        request_id: Option<String>,
-        until: Instant,
-    },
+    /// The write has an unknown outcome. This is its request id.
+    Unknown(String),
     Settled,
 }
 
-pub(super) struct Write {
+struct Write {
     /// The position of the write in the order of arrival.
     number: u64,
     steps: Vec<Step>,
@@ -80,8 +71,7 @@ pub(in crate::sidecar) struct PendingWrites(Mutex<Table>);
 struct Table {
     last_number: u64,
     in_progress: BTreeMap<u64, Arc<Write>>,
-    /// The writes with an unknown outcome, and the time from which each counts as lost, if ever.
-    unknown: BTreeMap<u64, (Arc<Write>, Option<Instant>)>,
+    unknown: BTreeMap<u64, Arc<Write>>,
     unknown_bytes: usize,
     replaced: ReplacedIds,
 }
@@ -95,48 +85,35 @@ impl Table {
         write.state.send_replace(State::Settled);
     }
 
-    fn remove_lost(&mut self, now: Instant) {
-        let lost = self.unknown.values().filter(|(_, until)| until.is_some_and(|it| it <= now));
-        let lost: Vec<Arc<Write>> = lost.map(|(write, _)| Arc::clone(write)).collect();
-        lost.iter().for_each(|write| self.remove(write));
-    }
-
     fn all(&self) -> impl Iterator<Item = &Arc<Write>> {
-        self.in_progress.values().chain(self.unknown.values().map(|(write, _)| write))
+        self.in_progress.values().chain(self.unknown.values())
     }
 
     /// Returns the oldest writes that must be settled to get below `UNKNOWN_BYTES_MAX`.
-    fn surplus(&self) -> Result<Vec<Arc<Write>>, Failure> {
+    fn surplus(&self) -> Vec<Arc<Write>> {
         let mut excess = self.unknown_bytes.saturating_sub(UNKNOWN_BYTES_MAX);
-        let with_id = self.unknown.values().filter(|(_, until)| until.is_none());
-        let mut oldest = with_id.map(|(write, _)| write);
         let mut surplus = Vec::new();
-        while excess > 0 {
-            let write = oldest.next().ok_or_else(|| {
-                let message = "too many deletes through this sidecar have an unknown outcome";
-                Failure::new(Code::Busy, message, "nothing was changed; try again in a few minutes")
-            })?;
+        for write in self.unknown.values() {
+            if excess == 0 {
+                break;
+            }
             excess = excess.saturating_sub(write.bytes);
             surplus.push(Arc::clone(write));
         }
-        Ok(surplus)
+        surplus
     }
 }
 
 /// A write in progress. Dropping the ticket means that the write has a definite outcome.
-pub(super) struct Ticket<'a> {
+struct Ticket<'a> {
     pending: &'a PendingWrites,
     /// `None` once the write has been recorded as unknown.
     write: Option<Arc<Write>>,
 }
 
 impl Ticket<'_> {
-    pub(super) fn bytes(&self) -> usize {
-        self.write.as_ref().map_or(0, |write| write.bytes)
-    }
-
-    /// Records that the write was sent with `timeout`, and that its outcome is unknown.
-    pub(super) fn leave_unknown(mut self, request_id: Option<String>, timeout: Duration) {
+    /// Records that the write was sent with `request_id`, and that its outcome is unknown.
+    fn leave_unknown(mut self, request_id: String) {
         let mut table = self.pending.lock();
         // Only a delete can give a lock a second holder, so other writes may go untracked when the
         // table is full. New deletes shrink the table only to `UNKNOWN_BYTES_MAX`, so it counts as
@@ -144,12 +121,10 @@ impl Ticket<'_> {
         let is_full = table.unknown_bytes > 2 * UNKNOWN_BYTES_MAX;
         let tracked = self.write.take_if(|it| !is_full || it.steps.iter().any(Step::removes));
         if let Some(write) = tracked {
-            let until = Instant::now() + timeout + LOST_AFTER;
-            let lost_at = request_id.is_none().then_some(until);
-            write.state.send_replace(State::Unknown { request_id, until });
+            write.state.send_replace(State::Unknown(request_id));
             table.in_progress.remove(&write.number);
             table.unknown_bytes += write.bytes;
-            table.unknown.insert(write.number, (write, lost_at));
+            table.unknown.insert(write.number, write);
         }
     }
 }
@@ -163,12 +138,12 @@ impl Drop for Ticket<'_> {
 }
 
 /// The earlier writes that a request must settle, and the ticket that tracks the request itself.
-pub(super) struct Admission<'a> {
+struct Admission<'a> {
     /// The writes to settle before the request is sent.
-    pub(super) earlier: Vec<Arc<Write>>,
+    earlier: Vec<Arc<Write>>,
     /// The writes to settle if the response shows a leased key that they would remove.
     suspects: Vec<Arc<Write>>,
-    pub(super) ticket: Option<Ticket<'a>>,
+    ticket: Option<Ticket<'a>>,
 }
 
 impl PendingWrites {
@@ -178,20 +153,14 @@ impl PendingWrites {
 
     /// Registers a request. Deletes and revocations are always tracked. With `tracks_joins`, so are
     /// *joins*: puts with a lease, which is how a client joins the queue of a lock.
-    pub(super) fn admit(
-        &self,
-        steps: &[Step],
-        user: Option<&Delegate>,
-        tracks_joins: bool,
-    ) -> Result<Admission<'_>, Failure> {
+    fn admit(&self, steps: &[Step], user: Option<&Delegate>, tracks_joins: bool) -> Admission<'_> {
         let is_tracked =
             |step: &&Step| step.removes() || (tracks_joins && matches!(step, Step::Attaches(..)));
         let tracked: Vec<Step> = steps.iter().filter(is_tracked).map(Step::unshared).collect();
         let removes = tracked.iter().any(Step::removes);
 
         let mut table = self.lock();
-        table.remove_lost(Instant::now());
-        let mut earlier = if removes { table.surplus()? } else { Vec::new() };
+        let mut earlier = if removes { table.surplus() } else { Vec::new() };
         let mut suspects = Vec::new();
         // A plain delete depends only on joins, which are tracked once their outcome is unknown. It
         // can therefore skip the writes in progress, which `all` yields first.
@@ -205,7 +174,7 @@ impl PendingWrites {
             }
         }
         if tracked.is_empty() {
-            return Ok(Admission { earlier, suspects, ticket: None });
+            return Admission { earlier, suspects, ticket: None };
         }
 
         table.last_number += 1;
@@ -219,18 +188,13 @@ impl PendingWrites {
         if removes {
             table.in_progress.insert(write.number, Arc::clone(&write));
         }
-        Ok(Admission {
-            earlier,
-            suspects,
-            ticket: Some(Ticket { pending: self, write: Some(write) }),
-        })
+        Admission { earlier, suspects, ticket: Some(Ticket { pending: self, write: Some(write) }) }
     }
 }
 
 /// Records a write as unknown if it is dropped together with the future that sends the write.
 struct Sending<'a> {
     call: &'a mut ClientRequest,
-    timeout: Duration,
     ticket: Option<Ticket<'a>>,
 }
 
@@ -238,7 +202,7 @@ impl Drop for Sending<'_> {
     fn drop(&mut self) {
         // The client gives a write its request id before it sends the write.
         if let (Some(ticket), Some(id)) = (self.ticket.take(), &self.call.request_id) {
-            ticket.leave_unknown(Some(id.clone()), self.timeout);
+            ticket.leave_unknown(id.clone());
         }
     }
 }
@@ -279,10 +243,10 @@ async fn send_tracked(
     // Do not track a join that has the client's own request id, because the client may retry it.
     let tracks_joins = call.request_id.is_none() && matches!(call.request, Request::Txn { .. });
     let Admission { earlier, mut suspects, ticket } =
-        cluster.pending.admit(steps, user, tracks_joins)?;
+        cluster.pending.admit(steps, user, tracks_joins);
     settle(cluster, earlier, call.request_id.as_deref(), deadline).await?;
 
-    let mut sending = Sending { call, timeout, ticket };
+    let mut sending = Sending { call, ticket };
     let outcome = cluster.send(user, sending.call, left()).await;
     if !matches!(&outcome, Err(failure) if failure.code == Code::UnknownOutcome) {
         sending.ticket = None;
@@ -301,7 +265,7 @@ async fn send_tracked(
 
 /// Returns once none of `writes` can be applied any more. Skips a write with the request id
 /// `own_id`, because the request that waits is then a retry of that write.
-pub(super) async fn settle(
+async fn settle(
     cluster: &Cluster,
     writes: Vec<Arc<Write>>,
     own_id: Option<&str>,
@@ -328,20 +292,11 @@ async fn settle_one(
     match state {
         State::Settled => Ok(()),
         State::InProgress => Err(unsettled(Code::Busy, "it is still in progress")),
-        State::Unknown { request_id: Some(id), .. } if Some(id.as_str()) == own_id => Ok(()),
-        State::Unknown { request_id: Some(id), .. } => {
+        State::Unknown(id) if Some(id.as_str()) == own_id => Ok(()),
+        State::Unknown(id) => {
             use_up(cluster, write.user.as_ref(), id, deadline).await?;
             cluster.pending.lock().remove(&write);
             Ok(())
-        }
-        State::Unknown { request_id: None, until } if until <= Instant::now() => {
-            cluster.pending.lock().remove(&write);
-            Ok(())
-        }
-        State::Unknown { request_id: None, until } => {
-            let seconds = until.saturating_duration_since(Instant::now()).as_secs() + 1;
-            let why = format!("it had no request id, so this lasts for up to {seconds} s");
-            Err(unsettled(Code::Busy, &why))
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::scenarios::health::partial_failures;
 use crate::stats::{Stats, distribution, percentile};
 use crate::trace::Trace;
 use crate::world::World;
+use crate::world::faults::long_delays::LONG_DELAY;
 use crate::world::faults::raise::CRASH_DURING_RAISE;
 use crate::world::node::SimNode;
 use crate::world::params::{NEWEST_VERSION, Params};
@@ -114,7 +115,7 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         assert!(total.joined > 0, "no node joined");
         assert!(total.coordination.contains_key("large leases"), "no lease grew large");
         assert!(total.faults.contains_key("damage at rest"), "no log was damaged at rest");
-        assert!(total.faults.contains_key("long delay"), "no write was delayed for minutes");
+        assert!(total.faults.contains_key(LONG_DELAY), "no delayed write has outlasted its id");
         assert!(total.confirmed >= total.seeds, "too few completed requests were retried");
     }
 }

@@ -4,10 +4,12 @@
 use crate::checks::conduct::{Input, Observed};
 use crate::checks::{Machine, violated};
 use crate::world::World;
+use paxos_ssh_core::paxos::configuration::Configuration;
 use paxos_ssh_core::paxos::effects::Note;
 use paxos_ssh_server::node::observe::recorder::Recalled;
 use paxos_ssh_server::node::rollback::comparison::Standing;
 use paxos_ssh_server::node::state::events::{Event, Recall};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
@@ -59,6 +61,9 @@ impl World {
         if self.checks.are_off {
             return;
         }
+        if let Some(replica) = node.replica() {
+            self.checks.queues.observe_adoption(machine, replica, &records);
+        }
         if !records.is_empty() {
             if self.damage.is_wiped(machine) {
                 violated("durability", &format!("{machine} writes to its log after a wipe"));
@@ -80,8 +85,11 @@ impl World {
             self.checks.coordination.borrow_mut().observe_store(store, self.now_micros);
         }
         if self.stats.events.is_multiple_of(QUEUE_CHECK_EVERY) {
+            let chosen = driver.replica().map(|it| it.status().chosen).unwrap_or_default();
+            let acceptors = self.checks.members.last_two().flat_map(Configuration::acceptors);
+            let acceptors = acceptors.collect::<BTreeSet<_>>().len();
             for depth in driver.depths() {
-                self.checks.queues.check_length(machine, depth);
+                self.checks.queues.check_length(machine, depth, chosen, acceptors);
             }
         }
         for note in notes {

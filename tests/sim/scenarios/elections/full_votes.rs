@@ -5,6 +5,7 @@
 //! accept, because replacing a vote needs no extra capacity. If it refused, nothing would ever be
 //! chosen again. A restart would not help, because it would reload the same votes.
 
+use crate::checks::queues::OPEN_VOTES;
 use crate::runner::Runner;
 use crate::scenarios::FOREVER_MICROS;
 use crate::trace::Trace;
@@ -15,9 +16,6 @@ use std::time::Duration;
 
 /// A small proposal window, so that the lagging acceptor reaches its limit quickly.
 const WINDOW: u32 = 4;
-
-/// The name under which the Paxos core reports this queue.
-const OPEN_VOTES: &str = "open votes";
 
 /// How long the other nodes run while the lagging acceptor is down.
 const DOWNTIME: Duration = Duration::from_secs(1);
@@ -53,14 +51,14 @@ pub fn schedule(seed: u64, trace: &Trace) {
     // Make the lagging acceptor necessary for a quorum, but prevent it from catching up.
     assert!(world.crash_for(follower, FOREVER_MICROS), "the node was running");
     world.start(laggard);
-    world.network.withholds_log_from = Some(laggard);
+    world.network.withholds_log_from.insert(laggard);
     let deadline = world.now() + FULL_WITHIN;
     let has_filled = world.run(deadline, |world| is_full(world, laggard));
     assert!(has_filled, "the acceptor never reached its limit: {:?}", world.statuses());
     // Run until the leader can make no more progress.
     world.run_for(Duration::from_millis(100));
     assert!(world.crash_for(leader, FOREVER_MICROS), "the leader was running");
-    world.network.withholds_log_from = None;
+    world.network.withholds_log_from.clear();
     world.start(follower);
     world.clients.stop_all();
     // Add 10 to get client ids that are still unused.

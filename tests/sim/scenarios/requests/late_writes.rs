@@ -4,7 +4,7 @@
 use crate::runner::Runner;
 use crate::trace::Trace;
 use crate::world::World;
-use crate::world::faults::long_delays::{LongDelay, Place};
+use crate::world::faults::long_delays::{LONG_DELAY, LongDelay, Place};
 use crate::world::node::SimNode;
 use crate::world::params::{NodeRoles, Params};
 use crate::world::requests::put;
@@ -60,6 +60,21 @@ pub fn a_write_is_applied_once_wherever_a_copy_waits(runner: &Runner) {
         let stops_clock = seed % 2 == 0;
         let retry_after = (seed % 4 >= 2).then_some(Duration::from_secs(90));
         check(seed, roles, LongDelay { place, stops_clock, retry_after }, trace);
+    });
+}
+
+/// The check at the end of a random simulation must make the nodes drop the id whatever the size of
+/// the store, because it tests nothing otherwise.
+pub fn a_large_store_is_tested_with_a_dropped_id_too(runner: &Runner) {
+    runner.for_each_seed(2, |seed, trace| {
+        let mut world = start(seed, NodeRoles::ALL, trace);
+        for number in 0..200 {
+            let large = put(format!("large/{number}"), vec![0; 16 << 10]);
+            world.write_at(NODE, large).expect("the cluster is healthy");
+        }
+        let delay = LongDelay { place: Place::Network, stops_clock: false, retry_after: None };
+        world.check_long_delay(delay);
+        assert_eq!(world.stats.faults.get(LONG_DELAY), Some(&1), "the id was never dropped");
     });
 }
 

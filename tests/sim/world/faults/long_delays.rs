@@ -38,8 +38,19 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(8);
 /// How often a client tries a new write after the delay.
 const ATTEMPTS_MAX: u64 = 20;
 
-/// A larger store is not tested, because it would take too many ids to make the nodes drop them.
-const STORE_BYTES_MAX: u64 = 512 << 10;
+/// The free space under the store limit is three times the store, but at most this much, or else
+/// half of the store. A lower limit needs fewer ids to make the nodes drop them.
+const FREE_BYTES_MAX: u64 = 1536 << 10;
+
+/// The writes with other ids are sent in groups of this size, which no node refuses as overload.
+const OTHER_IDS_AT_ONCE: u64 = 128;
+
+/// The time for sending the other ids. A retry that follows them is still within the time for which
+/// the cluster promises to recognise it.
+const OTHER_IDS_WITHIN: Duration = Duration::from_secs(30);
+
+/// The name under which the statistics count a delay that has outlasted the write's id.
+pub const LONG_DELAY: &str = "long delay";
 
 /// The least memory that one of the long ids of other writes takes.
 const OTHER_ID_BYTES: u64 = 300;
@@ -87,9 +98,6 @@ impl World {
     /// Delays a write that is sent to a random member, and checks that the member then serves new
     /// writes.
     pub fn check_long_delay(&mut self, delay: LongDelay) {
-        if self.largest_store() > STORE_BYTES_MAX {
-            return;
-        }
         // Checking each step would be most of the cost of these idle minutes.
         self.params.checks_each_step = false;
         let at = self.random_member_except(&[]).expect("a member is running");
@@ -111,7 +119,6 @@ impl World {
         delay: LongDelay,
     ) -> Option<Result<Outcome, RequestError>> {
         self.trace(&format!("a write for {at} is delayed: {delay:?}"));
-        *self.stats.faults.entry("long delay").or_default() += 1;
         let paused = match delay.place {
             Place::Socket | Place::Node => Some(at),
             Place::Leader => self.newest_leader(),
@@ -135,6 +142,12 @@ impl World {
         let retention = Duration::from_nanos(REQUEST_ID_KEPT_MIN) + EXCESS;
         let retention = retention * 1_000 / (1_000 - self.params.drift_per_mille as u32);
         self.run_for(retention.saturating_sub(delay.retry_after.unwrap_or_default()));
+        let has_dropped_id = |store: &Store<_>| {
+            store.view().get(DELAYED.as_bytes()).is_some() && !store.has_request_id(DELAYED)
+        };
+        if self.nodes.values().filter_map(SimNode::store).any(has_dropped_id) {
+            *self.stats.faults.entry(LONG_DELAY).or_default() += 1;
+        }
 
         if let Some(machine) = paused {
             if delay.stops_clock {
@@ -207,9 +220,17 @@ impl World {
     /// Sends the copy that is not delayed, and then `other_ids` writes with ids of their own.
     fn apply_other_copy(&mut self, at: Machine, other_ids: u64) {
         self.write_with_id(at, DELAYED);
-        for number in 0..other_ids {
-            let id = format!("{number:0120}");
-            self.send_write(at, put("other", ""), Some(id), self.request_timeout());
+        let deadline = self.now() + OTHER_IDS_WITHIN;
+        for first in (0..other_ids).step_by(OTHER_IDS_AT_ONCE as usize) {
+            let send = |number: u64| {
+                let id = format!("{number:0120}");
+                self.send_write(at, put("other", ""), Some(id), self.request_timeout())
+            };
+            let writes: Vec<_> =
+                (first..other_ids.min(first + OTHER_IDS_AT_ONCE)).map(send).collect();
+            if !self.run(deadline, |_| writes.iter().all(Pending::is_finished)) {
+                break;
+            }
         }
         self.run_for(Duration::from_secs(1));
     }
@@ -225,10 +246,11 @@ impl World {
         write.wait_at_most(self, 2 * timeout)
     }
 
-    /// Sets a store limit with a few times the space that the stores use. Returns how many ids make
-    /// the nodes drop old ids, which they do once ids take a sixteenth of the limit.
+    /// Sets a low store limit. Returns how many ids make the nodes drop old ids, which they do once
+    /// ids take a sixteenth of the limit.
     fn limit_request_ids(&mut self) -> u64 {
-        let bytes = 4 * self.largest_store() + (64 << 10);
+        let used = self.largest_store();
+        let bytes = used + (3 * used).min(FREE_BYTES_MAX).max(used / 2) + (64 << 10);
         self.params.store_limit = Some(bytes);
         for machine in self.machines() {
             self.deliver_event(machine, Event::StoreLimit(StoreLimit { bytes, is_default: false }));

@@ -73,8 +73,8 @@ pub struct Network {
     pub router_queue_micros: u64,
     /// The links that deliver only the small messages of the consensus lane.
     pub loses_large_packets: BTreeSet<Link>,
-    /// A node whose requests to fetch log entries get no response.
-    pub withholds_log_from: Option<NodeId>,
+    /// The nodes whose requests to fetch log entries get no response.
+    pub withholds_log_from: BTreeSet<NodeId>,
     /// A node that is not told when a message from a peer has partly arrived.
     pub hides_bytes_from: Option<NodeId>,
     /// Message counters for the statistics.
@@ -115,7 +115,7 @@ impl Network {
             outgoing.message,
             Some(PeerMessage::Paxos(Message::Statement(Fetched { .. })))
         );
-        let is_withheld = is_fetched && self.withholds_log_from == Some(link.1);
+        let is_withheld = is_fetched && self.withholds_log_from.contains(&link.1);
         let is_too_large =
             outgoing.lane != Lane::Consensus && self.loses_large_packets.contains(&link);
         if self.cuts.contains_key(&link) || is_withheld || is_too_large {

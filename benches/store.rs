@@ -131,6 +131,7 @@ fn head(store: &Store<MemoryEngine>) -> SnapshotHead {
         cluster_version: store.cluster_version(),
         bundles: store.bundles(),
         counted: 0,
+        entry_checksums: Bytes::new(),
     }
 }
 

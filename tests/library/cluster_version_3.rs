@@ -174,6 +174,7 @@ fn head() -> SnapshotHead {
         cluster_version: 3,
         bundles: store.bundles(),
         counted: 0,
+        entry_checksums: Bytes::new(),
     }
 }
 

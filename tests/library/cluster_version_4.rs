@@ -100,7 +100,15 @@ pub(crate) fn write_snapshot(directory: &Path, node: &StoredNode) {
         SnapshotPoint { slot: view.applied(), configurations: vec![(Slot(1), configuration())] };
     let cluster_version = node.driver.store().unwrap().cluster_version();
     let (time, bundles) = (view.time(), Vec::new());
-    let head = SnapshotHead { cluster: CLUSTER, point, time, cluster_version, bundles, counted: 0 };
+    let head = SnapshotHead {
+        cluster: CLUSTER,
+        point,
+        time,
+        cluster_version,
+        bundles,
+        counted: 0,
+        entry_checksums: Bytes::new(),
+    };
     let store = directory.join(SNAPSHOTS);
     fs::create_dir_all(&store).unwrap();
     let opened = thread::open_stepped(&store, CLUSTER, true, Arc::new(Kernel));

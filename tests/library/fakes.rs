@@ -8,7 +8,6 @@ use paxos_ssh_core::paxos::lanes::BulkLane;
 use paxos_ssh_core::paxos::message::{Message, Statement};
 use paxos_ssh_core::store::operation::Command;
 use paxos_ssh_server::formats::peer::envelope::PeerMessage;
-use paxos_ssh_server::formats::peer::history::{ComparedSlots, HistoryMessage};
 use paxos_ssh_server::network::peers::PeerAddress;
 use paxos_ssh_server::network::peers::routes::Reach;
 use paxos_ssh_server::node::state::events::Event;
@@ -107,20 +106,16 @@ impl FakePeers {
         self.take().into_iter().flat_map(copies).collect()
     }
 
-    /// Removes the requests to compare histories, and returns responses that show no difference.
+    /// Removes the messages that compare histories, and returns them as if the receivers had sent
+    /// them back. The node then compares with itself, and finds no difference.
     pub(crate) fn take_comparisons(&self) -> Vec<Event> {
-        let mut responses = Vec::new();
+        let mut reflected = Vec::new();
         self.sent.lock().unwrap().retain(|sent| {
-            let PeerMessage::History(HistoryMessage::Request(requested)) = sent.message else {
-                return true;
-            };
-            // The peer has none of the requested slots in its log any more.
-            let slots = ComparedSlots { first: requested.last.next(), ..requested };
-            let response = HistoryMessage::Response { slots, digest: 0, stopped_at: None };
-            responses.extend(sent.to.iter().map(|peer| Event::History(*peer, response)));
+            let PeerMessage::History(message) = sent.message else { return true };
+            reflected.extend(sent.to.iter().map(|peer| Event::History(*peer, message)));
             false
         });
-        responses
+        reflected
     }
 
     /// Like [`FakePeers::take`], but returns only the client commands forwarded to the leader.

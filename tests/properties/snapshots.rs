@@ -103,6 +103,7 @@ impl StoreFixture {
             cluster_version: self.store.cluster_version(),
             bundles: self.store.bundles(),
             counted: 0,
+            entry_checksums: Bytes::new(),
         };
         Snapshot { head, store: Some(self.store.view()) }
     }

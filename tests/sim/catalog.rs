@@ -83,6 +83,8 @@ pub const SCENARIOS: &[Scenario] = named![
     members::restores::a_missing_host_delays_a_boot_and_blocks_a_copy,
     members::restores::a_quorum_that_was_forming_cannot_complete_with_a_lost_vote,
     members::restores::only_one_of_two_histories_is_served,
+    members::restores::a_copy_from_before_the_cluster_grew_serves_nothing_old,
+    members::restores::a_long_absence_is_no_second_history,
     members::survivors::entries_that_a_survivor_knows_as_chosen_stay_chosen,
     members::survivors::survivors_of_too_few_losses_hold_every_acknowledged_write,
     members::voters::votes_count_while_voters_come_and_go,

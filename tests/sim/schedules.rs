@@ -58,7 +58,12 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     (slow_disk::a_session_is_opened_once, &[Bug::SessionOpenedTwice]),
     (restores::a_copy_waits, &[Bug::CopyVotesAtOnce, Bug::ReportedVotesNotAdopted]),
     (restores::a_forming_quorum, &[Bug::CopyNotSealed]),
-    (restores::two_histories, &[Bug::HistoriesNotCompared]),
+    (
+        restores::several_forks,
+        &[Bug::HistoriesNotCompared, Bug::ChecksumsNotLoaded, Bug::SnapshotBeyondLeaderTaken],
+    ),
+    (restores::a_long_absence, &[Bug::NothingSetAside]),
+    (restores::old_members, &[Bug::NewerMembersIgnored]),
     (addresses::schedule, &[Bug::NewAddressUnchecked]),
     (full_votes::schedule, &[Bug::OldVotesRefused]),
     (

@@ -407,5 +407,13 @@ mod switch {
         CopyNotSealed = "copy-not-sealed",
         /// Nodes take entries from their peers without comparing the entries that both have.
         HistoriesNotCompared = "histories-not-compared",
+        /// A node that starts from a snapshot has no checksums of the entries before it.
+        ChecksumsNotLoaded = "checksums-not-loaded",
+        /// A node takes a snapshot that is beyond all slots that its confirmed leader has proposed.
+        SnapshotBeyondLeaderTaken = "snapshot-beyond-leader-taken",
+        /// A node follows a history that it cannot compare, and keeps no copy of its own data.
+        NothingSetAside = "nothing-set-aside",
+        /// A node trusts the members in its own log, although a peer announces newer ones.
+        NewerMembersIgnored = "newer-members-ignored",
     }
 }

@@ -33,7 +33,11 @@ pub const FRAME_VERSION: u8 = 1;
 /// Every release that speaks protocol 8 also supports cluster version 8 (the version of the
 /// replicated data formats). A node may therefore raise the cluster to that version without asking
 /// its peers.
-pub const PROTOCOL_VERSIONS: (u16, u16) = (8, 8);
+pub const PROTOCOL_VERSIONS: (u16, u16) = (8, CHECKSUMS_PROTOCOL);
+
+/// The first protocol version in which a snapshot is sent with the checksums of its last entries,
+/// and in which a node tells a peer that the peer is ahead of a confirmed leader.
+pub const CHECKSUMS_PROTOCOL: u16 = 9;
 
 /// The size of a frame's header.
 pub const HEADER_BYTES: usize = 4 + VERSION_AND_KIND_BYTES;

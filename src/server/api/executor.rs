@@ -155,11 +155,15 @@ pub(super) enum Attempt {
 /// Converts the node's error into an error for the client, with a hint on what to do next.
 pub(super) fn failure(error: RequestError, attempt: Attempt) -> Failure {
     match error {
-        RequestError::NoQuorum(text) if text == problems::REFUSAL => Failure::new(
-            Code::NoQuorum,
-            text,
-            "nothing was changed; use another node, and run \"paxos status\" on this one",
-        ),
+        RequestError::NoQuorum(text)
+            if [problems::REFUSAL, problems::OUTDATED].contains(&&*text) =>
+        {
+            Failure::new(
+                Code::NoQuorum,
+                text,
+                "nothing was changed; use another node, and run \"paxos status\" on this one",
+            )
+        }
         RequestError::NoQuorum(text) => Failure::new(
             Code::NoQuorum,
             text,

@@ -299,6 +299,7 @@ fn snapshots() -> Vec<Vec<u8>> {
         cluster_version: store.cluster_version(),
         bundles: store.bundles(),
         counted: 0,
+        entry_checksums: Bytes::new(),
     };
     let input = |store| {
         let files = MemoryFiles::default();

@@ -82,6 +82,7 @@ fn write_backup(directory: &Path) -> Restored {
         cluster_version: store.cluster_version(),
         bundles: Vec::new(),
         counted: 0,
+        entry_checksums: Bytes::new(),
     };
     let parts: Vec<Bytes> =
         SnapshotStream::new(Snapshot { head, store: Some(store.view()) }).collect();

@@ -10,6 +10,8 @@ use crate::world::World;
 use crate::world::faults::long_delays::LONG_DELAY;
 use crate::world::faults::raise::CRASH_DURING_RAISE;
 use crate::world::node::SimNode;
+use crate::world::node::snapshots::SET_ASIDE;
+use crate::world::old_members::OLD_MEMBERS;
 use crate::world::params::{NEWEST_VERSION, Params};
 use std::time::Instant;
 use support::random::Random;
@@ -116,6 +118,8 @@ pub fn safe_under_faults_and_live_after_healing(runner: &Runner) {
         assert!(total.coordination.contains_key("large leases"), "no lease grew large");
         assert!(total.faults.contains_key("damage at rest"), "no log was damaged at rest");
         assert!(total.faults.contains_key(LONG_DELAY), "no delayed write has outlasted its id");
+        assert!(total.faults.contains_key(OLD_MEMBERS), "no copy had the old members");
+        assert!(total.faults.contains_key(SET_ASIDE), "every node could be compared");
         assert!(total.confirmed >= total.seeds, "too few completed requests were retried");
     }
 }

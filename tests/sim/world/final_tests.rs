@@ -54,7 +54,8 @@ pub enum FinalTest {
     ExpensiveUser,
     /// A copy of a write is delayed for longer than its request id is kept.
     LongDelay(LongDelay),
-    /// Starts a second history, and brings the two together. This must be the last test.
+    /// Starts a second history, and brings the two together. If the cluster can grow enough, the
+    /// second history comes from copies with the old members. This must be the last test.
     SecondHistory,
 }
 
@@ -77,7 +78,11 @@ impl World {
                     self.nodes.keys().for_each(|machine| self.check_logged_promise(*machine));
                     self.check_log_recovery(learner);
                 }
-                FinalTest::SecondHistory => self.check_second_history(),
+                FinalTest::SecondHistory => {
+                    if !self.check_old_members() {
+                        self.check_second_history();
+                    }
+                }
                 // The other tests need a store at the target cluster version.
                 _ if !has_store => {}
                 FinalTest::BitRot => self.check_bit_rot_is_repaired(learner),

@@ -11,7 +11,7 @@
 //! * `operators`, `joining`: version and membership changes.
 //! * `status`: queries about the nodes.
 //! * `observation`, `truncation`: check what the nodes do.
-//! * `recovery`, `final_tests`, `second_history`: the end of a simulation.
+//! * `recovery`, `final_tests`, `second_history`, `old_members`: the end of a simulation.
 //!
 //! A `Machine` is a simulated host. Its id is the id of the node that it runs, except for a
 //! *clone*, which is a second machine that runs the same node from a copied data directory.
@@ -25,6 +25,7 @@ mod joining;
 pub mod network;
 pub mod node;
 mod observation;
+pub mod old_members;
 mod operators;
 pub mod params;
 mod recovery;

@@ -73,7 +73,7 @@ impl World {
             self.checks.on_appended(machine, records);
         }
         let Some(driver) = &self.nodes[&machine].driver else { return };
-        if driver.standing() != Standing::Serving {
+        if matches!(driver.standing(), Standing::Undecided(_) | Standing::Stopped(_)) {
             violated("histories", &format!("{machine} sees a second history, but there is none"));
         }
         if let Some(store) = driver.store() {

@@ -1,6 +1,10 @@
 //! Rolls back an acceptor's disk in a way that no node can recognise, while the *witnesses* of its
 //! lost votes are away. The other acceptors then start a second history, which no design can
-//! prevent. When the witnesses return, the cluster must still serve only one history.
+//! prevent. When the witnesses return, the cluster must still serve only one history, and
+//! the data of the other must be kept. Snapshots fall at random points of both histories.
+//!
+//! A witness must stop and report the difference. Only if the nodes keep too few checksums to
+//! compare may it set its data aside and follow the majority instead.
 //!
 //! The usual checks assume a single history, so they are switched off for the rest of the
 //! simulation.
@@ -10,6 +14,11 @@ use crate::world::requests::{Pending, TIMEOUT, put};
 use crate::world::{Action, World};
 use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_core::paxos::configuration::Member;
+use paxos_ssh_core::store::Store;
+use paxos_ssh_core::store::command::Condition;
+use paxos_ssh_core::store::operation::Operation;
+use paxos_ssh_server::disk::engine::MemoryEngine;
+use paxos_ssh_server::disk::snapshots::reader::lacks_rows;
 use paxos_ssh_server::node::rollback::comparison::Standing;
 use paxos_ssh_server::node::state::events::{Event, Read};
 use std::time::Duration;
@@ -19,8 +28,15 @@ const KEY: &str = "fork";
 const FIRST_VALUE: &str = "the first history";
 const SECOND_VALUE: &str = "the second history";
 
-/// Each history gets up to this many writes, so that either may be the longer one.
-const WRITES_MAX: u64 = 8;
+/// Each history gets up to one of these numbers of writes, so that either may be far longer.
+const WRITES_MAX: [u64; 3] = [2, 8, 60];
+
+/// The probability that a history has a snapshot in its course, and that it ends with one.
+const SNAPSHOT_PER_MILLE: u64 = 500;
+
+/// The probability that the majority restarts before the witnesses return. It then knows only what
+/// its disks hold.
+const RESTART_PER_MILLE: u64 = 300;
 
 /// Enough time for the nodes to record durably what is chosen, even by the slowest clock.
 const DURABLE_WITHIN: Duration = Duration::from_secs(2);
@@ -52,6 +68,12 @@ struct Fork {
     last_common: Slot,
     /// The witnesses that keep a log, and must therefore stop.
     stopping: Vec<Machine>,
+    /// Whether two nodes may have no slot in common.
+    may_have_gap: bool,
+}
+
+fn has_value(store: &Store<MemoryEngine>, value: &str) -> bool {
+    store.view().get(KEY.as_bytes()).is_some_and(|item| item.value == value.as_bytes())
 }
 
 impl World {
@@ -61,11 +83,6 @@ impl World {
         let Some(sides) = self.draw_sides() else { return };
         self.checks.are_off = true;
         let Some(fork) = self.create_fork(&sides) else { return };
-        // A snapshot after the fork may leave two nodes without a slot in common.
-        let snapshot = |machine| self.status_at(machine)?.snapshots.slot;
-        if self.machines().into_iter().any(|machine| snapshot(machine) > Some(fork.last_common)) {
-            return;
-        }
         *self.stats.faults.entry("second history").or_default() += 1;
         for witness in &sides.witnesses {
             let micros = self.random.between(RETURN_MICROS.0, RETURN_MICROS.1);
@@ -78,6 +95,10 @@ impl World {
         if self.write_at(sides.restored, put("after", "")).is_err() {
             violated("histories", &format!("the majority does not serve: {:?}", self.statuses()));
         }
+        let store = self.nodes[&sides.restored].store();
+        if !store.is_some_and(|store| has_value(store, SECOND_VALUE)) {
+            violated("histories", "the majority has lost its acknowledged writes");
+        }
         self.check_stopped_nodes(&fork);
         for witness in &fork.stopping {
             self.kill(*witness);
@@ -85,6 +106,7 @@ impl World {
             self.start(*witness);
         }
         self.run_for(DURABLE_WITHIN);
+        self.read_until_stopped(&fork);
         self.check_stopped_nodes(&fork);
     }
 
@@ -116,10 +138,6 @@ impl World {
         let backup = self.nodes[restored].disk.backup();
         self.write_history(*restored, FIRST_VALUE)?;
         self.run_for(DURABLE_WITHIN);
-        let snapshot = |machine| self.status_at(machine)?.snapshots.slot;
-        if witnesses.iter().any(|witness| snapshot(*witness) > Some(last_common)) {
-            return None;
-        }
         let with_log = witnesses.iter().filter(|witness| self.has_log(**witness));
         let stopping: Vec<Machine> = with_log.copied().collect();
         for witness in witnesses {
@@ -145,13 +163,47 @@ impl World {
         }
         self.write_history(*restored, SECOND_VALUE)?;
         self.run_for(DURABLE_WITHIN);
+        if self.random.per_mille(RESTART_PER_MILLE) {
+            for machine in laggards.iter().chain([restored]) {
+                self.kill(*machine);
+                self.nodes[machine].disk.process_exited();
+                self.start(*machine);
+            }
+            self.read_at(*restored).ok()?;
+        }
         let are_away = !witnesses.iter().any(|witness| self.is_awake(*witness));
-        are_away.then_some(Fork { last_common, stopping })
+        are_away.then_some(Fork {
+            last_common,
+            stopping,
+            may_have_gap: self.params.has_few_checksums(),
+        })
     }
 
     fn write_history(&mut self, at: Machine, value: &'static str) -> Option<()> {
-        for _ in 0..self.random.between(1, WRITES_MAX) {
+        let writes_max = WRITES_MAX[self.random.below(WRITES_MAX.len() as u64) as usize];
+        let writes = self.random.between(1, writes_max);
+        let snapshot_at = self.random.below(writes);
+        for number in 0..writes {
+            if number == snapshot_at {
+                self.maybe_cause_snapshot(at)?;
+            }
             self.write_at(at, put(KEY, value)).ok()?;
+        }
+        self.maybe_cause_snapshot(at)
+    }
+
+    /// Sometimes writes a value that is large enough to make a snapshot due at its own slot. A
+    /// value that would not fit in a log segment is cut, and only brings the snapshot nearer.
+    pub fn maybe_cause_snapshot(&mut self, at: Machine) -> Option<()> {
+        if self.random.per_mille(SNAPSHOT_PER_MILLE) {
+            let store = self.nodes[&at].store()?;
+            let bytes =
+                (self.params.snapshot_after + store.bytes() + store.history().bytes_from(0))
+                    .min(self.params.segment_bytes / 4);
+            // The condition fails, so the value makes the log grow, but not the store.
+            let value = vec![0; bytes as usize].into();
+            let never = Condition::Revision(u64::MAX >> 1);
+            self.write_at(at, Operation::put("filler".into(), value, never)).ok()?;
         }
         Some(())
     }
@@ -173,16 +225,27 @@ impl World {
         }
     }
 
-    fn has_stopped(&self, machine: Machine) -> bool {
-        let driver = self.nodes[&machine].driver.as_ref();
-        driver.is_some_and(|driver| matches!(driver.standing(), Standing::Stopped(_)))
+    /// Returns whether a witness has given up the first history. Across a gap, it may know of too
+    /// few differing nodes to stop for good, or of none.
+    fn has_stopped(&self, witness: Machine, fork: &Fork) -> bool {
+        match self.nodes[&witness].driver.as_ref().map(|driver| driver.standing()) {
+            Some(Standing::Stopped(_)) => true,
+            Some(Standing::Undecided(_)) => fork.may_have_gap,
+            _ => fork.may_have_gap && self.has_set_first_history_aside(witness),
+        }
+    }
+
+    fn has_set_first_history_aside(&self, witness: Machine) -> bool {
+        let value = FIRST_VALUE.as_bytes();
+        let has_value = |file: &[u8]| file.windows(value.len()).any(|bytes| bytes == value);
+        self.set_aside_store(witness).is_some_and(|file| lacks_rows(&file) || has_value(&file))
     }
 
     /// Reads at every node until all witnesses have stopped. No read may see the first history.
     fn read_until_stopped(&mut self, fork: &Fork) {
         let deadline = self.now() + STOPPED_WITHIN;
         let mut reads: Vec<(Machine, Pending<()>)> = Vec::new();
-        while !fork.stopping.iter().all(|witness| self.has_stopped(*witness)) {
+        while !fork.stopping.iter().all(|witness| self.has_stopped(*witness, fork)) {
             if self.now() > deadline {
                 let message =
                     format!("a node goes on with the first history: {:?}", self.statuses());
@@ -199,10 +262,9 @@ impl World {
             self.run_for(READ_INTERVAL);
             reads.retain(|(machine, read)| {
                 let Some(result) = read.take() else { return true };
-                let view = self.nodes[machine].store().map(|store| store.view());
-                let value = view.and_then(|view| view.get(KEY.as_bytes())).map(|it| it.value);
-                if result.is_ok() && value.as_deref() != Some(SECOND_VALUE.as_bytes()) {
-                    violated("histories", &format!("a read at {machine} returns {value:?}"));
+                let store = self.nodes[machine].store();
+                if result.is_ok() && store.is_some_and(|store| !has_value(store, SECOND_VALUE)) {
+                    violated("histories", &format!("a read at {machine} misses the last write"));
                 }
                 false
             });
@@ -212,14 +274,24 @@ impl World {
     /// Checks that the witnesses serve nothing, keep the first history, and name the fork.
     fn check_stopped_nodes(&mut self, fork: &Fork) {
         for witness in &fork.stopping {
+            if fork.may_have_gap && self.has_set_first_history_aside(*witness) {
+                let is_served = self.read_at(*witness).is_ok();
+                let store = self.nodes[witness].store().filter(|_| is_served);
+                if store.is_some_and(|store| !has_value(store, SECOND_VALUE)) {
+                    violated("histories", &format!("{witness} has mixed the histories"));
+                }
+                continue;
+            }
             let is_served = self.read_at(*witness).is_ok();
             let driver = self.nodes[witness].driver.as_ref().expect("the node is running");
             if is_served || driver.views().load().is_some() {
                 violated("histories", &format!("{witness} serves the first history"));
             }
-            let value = driver.store().map(|store| store.view().get(KEY.as_bytes()));
-            if value.is_some_and(|it| it.is_none_or(|it| it.value != FIRST_VALUE.as_bytes())) {
+            if driver.store().is_some_and(|store| !has_value(store, FIRST_VALUE)) {
                 violated("histories", &format!("{witness} has lost the first history"));
+            }
+            if fork.may_have_gap {
+                continue;
             }
             let Standing::Stopped(slot) = driver.standing() else {
                 violated("histories", &format!("{witness} has resumed"));

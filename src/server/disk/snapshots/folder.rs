@@ -2,9 +2,11 @@
 //!
 //! ```text
 //! <directory>/00000000000000012345.snapshot   the state up to and including slot 12345
+//! <directory>/00000000000000012345.checksums  see `checksums`
 //! <directory>/00000000000000012345.damaged    a damaged snapshot, kept for inspection
 //! <directory>/discarded                       the last snapshot of a store that was discarded
 //! <directory>/comparison                      see `store_notes`
+//! <directory>/set-aside-*                     see `set_aside`
 //! <directory>/snapshot-written                a snapshot that is being written
 //! <directory>/snapshot-received               a snapshot that is being received from a peer
 //! ```
@@ -17,8 +19,8 @@
 
 use super::reader::{Purpose, SnapshotError, SnapshotReader};
 use super::worker::write_head;
-use super::{Loaded, PIECE_BYTES};
-use crate::disk::files::{Handle, RenameError, Storage};
+use super::{Loaded, PIECE_BYTES, checksums};
+use crate::disk::files::{Handle, RenameError, Storage, is_damage};
 use paxos_ssh_core::paxos::ballot::{ClusterId, Slot};
 use paxos_ssh_interface::log::{error, warn};
 use std::io;
@@ -31,7 +33,7 @@ pub(super) const WRITTEN: &str = "snapshot-written";
 /// The temporary name of a snapshot that is being received from a peer.
 pub(super) const RECEIVED: &str = "snapshot-received";
 
-const SNAPSHOT: &str = "snapshot";
+pub(super) const SNAPSHOT: &str = "snapshot";
 const DAMAGED: &str = "damaged";
 
 /// When a node discards its store as damaged, the store's last snapshot gets this file name. The
@@ -84,6 +86,40 @@ impl SnapshotFolder {
         self.storage.create(&path).map(Arc::from).map_err(failed("create", &path))
     }
 
+    /// Replaces a small file in one step, by way of the `temporary` name. The contents are synced,
+    /// but the directory is not.
+    pub(super) fn replace(
+        &self,
+        path: &Path,
+        temporary: &str,
+        bytes: &[u8],
+    ) -> Result<(), SnapshotError> {
+        let file = self.create(temporary)?;
+        file.write(bytes, 0).and_then(|()| file.sync()).map_err(failed("write", path))?;
+        let renamed = self.storage.rename(&self.directory.join(temporary), path);
+        renamed.map_err(failed("rename a file to", path))
+    }
+
+    /// Reads up to `bytes_max` bytes of a file, or returns `None` if the file does not exist. A
+    /// file that the device cannot read is returned as empty.
+    pub(super) fn read_small(
+        &self,
+        path: &Path,
+        bytes_max: u64,
+    ) -> Result<Option<Vec<u8>>, SnapshotError> {
+        let file = match self.storage.open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(failed("open", path))?,
+        };
+        let length = file.length().map_err(failed("measure", path))?;
+        let mut bytes = vec![0; length.min(bytes_max) as usize];
+        match file.read(&mut bytes, 0) {
+            Ok(()) => Ok(Some(bytes)),
+            Err(error) if is_damage(&error) => Ok(Some(Vec::new())),
+            Err(error) => Err(failed("read", path)(error)),
+        }
+    }
+
     /// Renames the synced file `name` to be the snapshot for `slot`, and syncs the directory.
     ///
     /// If the directory sync fails, the new snapshot is deleted, unless `may_replace` is set. Set
@@ -121,6 +157,12 @@ impl SnapshotFolder {
             }
             _ => {}
         }
+    }
+
+    /// Removes the snapshot for `slot`, and its checksums.
+    pub(super) fn remove_snapshot(&self, slot: Slot) {
+        self.remove(&self.path(slot));
+        self.remove(&checksums::path(self, slot));
     }
 
     /// Hard-links the snapshot for `slot` as `discarded`, replacing any earlier file of that name.
@@ -219,7 +261,9 @@ impl SnapshotFolder {
         let (file, bytes) = self.open(slot)?;
         let mut reader = self.reader(self.path(slot), slot, file, bytes);
         reader.read_up_to(bytes)?;
-        reader.finish().map(|contents| contents.loaded)
+        let mut loaded = reader.finish()?.loaded;
+        loaded.head.entry_checksums = checksums::read(self, &loaded.head)?;
+        Ok(loaded)
     }
 
     /// Creates a reader for the snapshot of `slot`. On a node that stores no data, it reads only

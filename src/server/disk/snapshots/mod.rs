@@ -11,17 +11,20 @@
 //!
 //! * Files: `file` defines the format, `folder` manages the directory, and `reader` loads and
 //!   verifies files. `store_notes` persists the results of comparing the store with those of peers,
-//!   and `backup` exports and restores backups.
+//!   and `backup` exports and restores backups. `checksums` keeps the checksums of each snapshot's
+//!   last entries, and `set_aside` keeps a copy of data that may belong to another history.
 //! * Background work: `queue` holds the node's requests, `worker` executes them, and `thread` runs
 //!   the worker. `pace` throttles writing, and `sender` serves peers.
 
 pub mod backup;
+mod checksums;
 pub mod file;
 mod folder;
 mod pace;
 mod queue;
 pub mod reader;
 mod sender;
+pub mod set_aside;
 pub(crate) mod store_notes;
 pub mod thread;
 pub mod worker;
@@ -33,6 +36,7 @@ use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
 use paxos_ssh_core::store::engine::Engine;
 use paxos_ssh_core::store::versions::{BUNDLES_VERSION, SNAPSHOTS_VERSION};
 use paxos_ssh_core::store::{Store, View};
+use set_aside::SetAsideRequest;
 use std::time::Duration;
 use store_notes::StoreNotes;
 
@@ -71,6 +75,11 @@ pub struct SnapshotHead {
     /// A scheduled snapshot resets the count to 0. The value therefore only matters in an
     /// unscheduled snapshot, which a node takes to replace a damaged file.
     pub counted: u64,
+    /// The checksums of the last log entries that the snapshot includes, with which nodes compare
+    /// their histories. Empty if they are unknown.
+    ///
+    /// They are kept in a separate file, and are not part of a backup.
+    pub entry_checksums: Bytes,
 }
 
 /// A snapshot to be written.
@@ -116,6 +125,8 @@ pub struct SnapshotPiece {
     /// The data. If the requested snapshot has been deleted, this is empty and `slot` identifies
     /// the newest snapshot.
     pub bytes: Bytes,
+    /// In the first piece from a peer, the value of [`SnapshotHead::entry_checksums`].
+    pub entry_checksums: Bytes,
 }
 
 /// The results of the node's snapshot requests.
@@ -149,6 +160,8 @@ pub enum SnapshotEvent {
     },
     /// [`RebuildStep::Begin`] has completed. Earlier requests will produce no further events.
     Cleared,
+    /// [`SetAsideRequest::Write`] has ended. An error is worth retrying.
+    SetAside(Result<(), String>),
     /// A part of a snapshot, for the peer that asked.
     Piece(NodeId, SnapshotPiece),
     /// Reports progress in receiving a peer's snapshot.
@@ -242,6 +255,17 @@ pub trait Snapshots: Send {
     /// Replaces the `StoreNotes` on disk. They are written before any piece that is passed to
     /// `receive` afterwards.
     fn note(&mut self, _notes: StoreNotes) {}
+
+    /// Writes or removes the copy of the log and store. Returns false if there are no files to
+    /// copy, in which case no event follows.
+    fn set_aside(&mut self, _request: SetAsideRequest) -> bool {
+        false
+    }
+
+    /// Returns the wall-clock time of the copy that was on disk when the process started.
+    fn set_aside_at(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// A no-op implementation, for a node that neither takes nor receives snapshots.

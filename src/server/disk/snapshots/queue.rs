@@ -1,5 +1,6 @@
 //! The node's snapshot requests, queued for the snapshot thread.
 
+use super::set_aside::SetAsideRequest;
 use super::store_notes::StoreNotes;
 use super::{PieceWanted, RebuildStep, Snapshot, SnapshotPiece};
 use crate::disk::engine::old_views::drop_in_background;
@@ -30,6 +31,7 @@ struct SnapshotQueueState {
     notes: Option<StoreNotes>,
     /// A received snapshot that the node has decided not to install, and that must be deleted.
     rejected: Option<Slot>,
+    set_aside: Option<SetAsideRequest>,
     /// Whether the startup code may have replaced or removed snapshot files.
     are_files_changed: bool,
     /// The peers' requests for chunks of this node's snapshots.
@@ -53,7 +55,8 @@ struct SnapshotQueueState {
 impl SnapshotQueueState {
     fn is_idle(&self) -> bool {
         let has_work = self.snapshot.is_some() || self.has_transfers() || self.has_risen;
-        let has_updates = self.notes.is_some() || self.rejected.is_some();
+        let has_updates =
+            self.notes.is_some() || self.rejected.is_some() || self.set_aside.is_some();
         !has_work && !has_updates && self.rebuild.is_empty() && !self.is_stopping
     }
 
@@ -92,6 +95,15 @@ impl SnapshotQueue {
 
     pub(super) fn next_notes(&self) -> Option<StoreNotes> {
         self.state().notes.take()
+    }
+
+    pub(super) fn set_aside(&self, request: SetAsideRequest) {
+        self.state().set_aside = Some(request);
+        self.wake.notify_one();
+    }
+
+    pub(super) fn next_set_aside(&self) -> Option<SetAsideRequest> {
+        self.state().set_aside.take()
     }
 
     pub(super) fn reject(&self, slot: Slot) {

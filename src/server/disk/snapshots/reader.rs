@@ -18,6 +18,7 @@ use crate::disk::engine::MemoryEngine;
 use crate::disk::files::{Handle, advice, is_damage};
 use crate::disk::read_ahead::read_ahead;
 use crate::formats::log::snapshot_head::{FileHead, decode_head};
+use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::{ClusterId, Slot};
 use paxos_ssh_core::store::bundles::published;
 use paxos_ssh_core::store::engine::Space;
@@ -255,7 +256,15 @@ impl SnapshotReader {
         let store = has_rows.then(load).transpose().map_err(damaged)?;
         let revision = store.as_ref().map(Store::revision);
         let store = if self.purpose == Purpose::Load { store } else { None };
-        let head = SnapshotHead { cluster, point, time, cluster_version, bundles, counted };
+        let head = SnapshotHead {
+            cluster,
+            point,
+            time,
+            cluster_version,
+            bundles,
+            counted,
+            entry_checksums: Bytes::new(),
+        };
         let digest = self.totals.digest.value();
         let loaded = Loaded { head, store, digest };
         Ok(Contents { loaded, revision, totals: self.totals, taken: self.taken })

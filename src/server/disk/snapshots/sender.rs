@@ -180,7 +180,10 @@ impl SnapshotSender {
             let (slot, bytes) = newest.map_or((Slot(0), 0), |held| (held.slot, held.bytes));
             (slot, bytes, Bytes::new())
         });
-        SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, bytes })
+        SnapshotEvent::Piece(
+            to,
+            SnapshotPiece { slot, file_bytes, offset, bytes, entry_checksums: Bytes::new() },
+        )
     }
 
     /// Returns whether [`SnapshotSender::check`] has work to do.
@@ -205,7 +208,7 @@ impl SnapshotSender {
     /// Removes the snapshots whose slots are greater than `base` and at most `last`.
     pub(super) fn remove_between(&mut self, base: Slot, last: Slot) {
         for held in self.held.extract_if(.., |held| base < held.slot && held.slot <= last) {
-            self.folder.remove(&self.folder.path(held.slot));
+            self.folder.remove_snapshot(held.slot);
         }
     }
 
@@ -220,7 +223,7 @@ impl SnapshotSender {
             held.slot < needed && !is_in_use
         };
         for held in self.held.extract_if(.., is_obsolete) {
-            self.folder.remove(&self.folder.path(held.slot));
+            self.folder.remove_snapshot(held.slot);
         }
     }
 }

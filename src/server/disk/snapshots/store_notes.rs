@@ -18,11 +18,9 @@
 
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
-use crate::disk::files::is_damage;
 use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_interface::log::warn;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 
 const MAGIC: [u8; 8] = *b"PAXOSCMP";
 
@@ -83,20 +81,10 @@ impl StoreNotes {
     /// comparison rebuilds it.
     pub(crate) fn read(folder: &SnapshotFolder) -> Result<StoreNotes, SnapshotError> {
         let path = folder.directory.join(NAME);
-        let file = match folder.storage.open(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(StoreNotes::default());
-            }
-            opened => opened.map_err(failed("open", &path))?,
+        let Some(bytes) = folder.read_small(&path, FILE_BYTES_MAX)? else {
+            return Ok(StoreNotes::default());
         };
-        let length = file.length().map_err(failed("measure", &path))?;
-        let mut bytes = vec![0; length.min(FILE_BYTES_MAX) as usize];
-        let notes = match file.read(&mut bytes, 0) {
-            Ok(()) => StoreNotes::decode(&bytes),
-            Err(error) if is_damage(&error) => None,
-            Err(error) => return Err(failed("read", &path)(error)),
-        };
-        Ok(notes.unwrap_or_else(|| {
+        Ok(StoreNotes::decode(&bytes).unwrap_or_else(|| {
             warn!(path = %path.display(), "a file is damaged; check this node's disk");
             // The slot and the source are placeholders. They only mark the store as a copy.
             StoreNotes { copy: Some((Slot(1), NodeId(u64::MAX))), ..StoreNotes::default() }
@@ -109,11 +97,7 @@ impl StoreNotes {
         if *self == StoreNotes::default() {
             folder.remove(&path);
         } else {
-            let file = folder.create(WRITTEN)?;
-            let written = file.write(&self.encode(), 0).and_then(|()| file.sync());
-            written.map_err(failed("write", &path))?;
-            let renamed = folder.storage.rename(&folder.directory.join(WRITTEN), &path);
-            renamed.map_err(failed("rename a file to", &path))?;
+            folder.replace(&path, WRITTEN, &self.encode())?;
         }
         folder.storage.sync_directory(&folder.directory).map_err(failed("sync", &path))
     }

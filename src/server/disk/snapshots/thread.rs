@@ -1,8 +1,10 @@
 //! A node's snapshots on disk, and the thread that works on them.
 
+use super::checksums;
 use super::folder::SnapshotFolder;
 use super::queue::SnapshotQueue;
 use super::reader::SnapshotError;
+use super::set_aside::{self, SetAsideRequest};
 use super::store_notes::StoreNotes;
 use super::worker::SnapshotWorker;
 use super::{Loaded, PieceWanted, RebuildStep, Snapshot, SnapshotEvent, SnapshotPiece, Snapshots};
@@ -44,6 +46,8 @@ pub struct DiskSnapshots {
     /// The results of earlier comparisons between this node's store and its peers' stores. They are
     /// read from disk at startup.
     notes: StoreNotes,
+    /// When the log and store were set aside, according to the files at startup.
+    set_aside_at: Option<Duration>,
     /// The worker's thread, or `None` if the caller drives the worker.
     thread: Option<Thread>,
 }
@@ -96,7 +100,8 @@ pub fn open_stepped(
     let requests = Arc::<SnapshotQueue>::default();
     let worker = SnapshotWorker::new(Arc::clone(&requests), folder.clone())?;
     let notes = StoreNotes::read(&folder)?;
-    Ok((DiskSnapshots { requests, folder, notes, thread: None }, worker))
+    let set_aside_at = set_aside::time(&folder)?;
+    Ok((DiskSnapshots { requests, folder, notes, set_aside_at, thread: None }, worker))
 }
 
 impl DiskSnapshots {
@@ -125,7 +130,8 @@ impl DiskSnapshots {
     /// # Errors
     /// Fails if the files cannot be removed.
     pub fn remove_after(&self, chosen: Slot) -> Result<(), SnapshotError> {
-        self.folder.remove_after(chosen)
+        self.folder.remove_after(chosen)?;
+        checksums::remove_orphans(&self.folder)
     }
 }
 
@@ -164,6 +170,15 @@ impl Snapshots for DiskSnapshots {
 
     fn note(&mut self, notes: StoreNotes) {
         self.requests.set_notes(notes);
+    }
+
+    fn set_aside(&mut self, request: SetAsideRequest) -> bool {
+        self.requests.set_aside(request);
+        true
+    }
+
+    fn set_aside_at(&self) -> Option<Duration> {
+        self.set_aside_at
     }
 }
 

@@ -13,12 +13,14 @@
 //! A snapshot consists of a *head* (metadata) and the store's *rows*. The head alone is enough for
 //! a node to start and vote.
 
+use super::checksums;
 use super::file::{Encoder, bytes_min};
 use super::folder::{DISCARDED, RECEIVED, SnapshotFolder, WRITTEN, failed};
 use super::pace::{Pace, Pacer};
 use super::queue::SnapshotQueue;
 use super::reader::{SnapshotError, SnapshotReader};
 use super::sender::SnapshotSender;
+use super::set_aside::{self, SetAsideRequest, SetAsideWriter};
 use super::store_notes::StoreNotes;
 use super::{
     Loaded, PIECE_BYTES, RebuildStep, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece,
@@ -26,6 +28,7 @@ use super::{
 use crate::disk::files::{Handle, is_out_of_space};
 use crate::disk::scrub::STEP_PAUSE;
 use crate::telemetry::throttle::throttled;
+use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_interface::log::{error, warn};
 use std::sync::Arc;
@@ -59,6 +62,7 @@ pub struct SnapshotWorker {
     /// The newest snapshot, if it could not be written, and the time of the failure.
     failed: Option<(Snapshot, Duration)>,
     receiving: Option<Receiving>,
+    setting_aside: Option<SetAsideWriter>,
     /// The slot of the last snapshot received. Late duplicates of its chunks are ignored.
     received: Option<Slot>,
     /// The chunk size for writing and sending snapshots.
@@ -77,7 +81,7 @@ pub struct SnapshotWorker {
 
 /// A snapshot that is being written.
 pub(crate) struct Writing {
-    slot: Slot,
+    head: SnapshotHead,
     /// The snapshot, kept so that it can be retried. It is dropped early if it is large (see
     /// [`RESERVED_FROM_BYTES`]).
     snapshot: Option<Snapshot>,
@@ -103,11 +107,11 @@ impl Writing {
         name: &'static str,
         begun: Duration,
     ) -> Writing {
-        let slot = snapshot.head.point.slot;
+        let head = snapshot.head.clone();
         let encoder = Encoder::new(snapshot.clone(), part_bytes);
         let snapshot = Some(snapshot);
         Writing {
-            slot,
+            head,
             snapshot,
             encoder,
             name,
@@ -138,7 +142,8 @@ impl Writing {
         }
         if self.left == 0 {
             let Some(part) = self.encoder.next() else {
-                folder.commit(self.name, self.slot, self.replaces)?;
+                checksums::write(folder, &self.head)?;
+                folder.commit(self.name, self.head.point.slot, self.replaces)?;
                 return Ok(true);
             };
             self.left = part.len();
@@ -175,6 +180,7 @@ struct Receiving {
     since: Duration,
     file: Arc<dyn Handle>,
     reader: SnapshotReader,
+    entry_checksums: Bytes,
 }
 
 impl Receiving {
@@ -182,6 +188,7 @@ impl Receiving {
         folder: &SnapshotFolder,
         slot: Slot,
         file_bytes: u64,
+        entry_checksums: Bytes,
         since: Duration,
     ) -> Result<Receiving, SnapshotError> {
         let path = folder.directory.join(RECEIVED);
@@ -191,7 +198,7 @@ impl Receiving {
             file.allocate(file_bytes).map_err(failed("allocate disk space for", &path))?;
         }
         let reader = folder.reader(path, slot, Arc::clone(&file), file_bytes);
-        Ok(Receiving { slot, file_bytes, next: 0, since, file, reader })
+        Ok(Receiving { slot, file_bytes, next: 0, since, file, reader, entry_checksums })
     }
 
     /// Writes the next chunk and loads its rows. Returns `true` if this node needs no more chunks.
@@ -249,6 +256,7 @@ impl SnapshotWorker {
             writing: None,
             failed: None,
             receiving: None,
+            setting_aside: None,
             received: None,
             part_bytes: PIECE_BYTES,
             is_rebuilding: false,
@@ -266,7 +274,8 @@ impl SnapshotWorker {
 
     /// Returns whether the worker has work to do.
     pub fn is_wanted(&self) -> bool {
-        self.is_writing() || self.sender.is_checking() || !self.requests.is_idle()
+        let is_busy = self.is_writing() || self.setting_aside.is_some();
+        is_busy || self.sender.is_checking() || !self.requests.is_idle()
     }
 
     /// Returns whether this node is writing its own snapshot.
@@ -277,6 +286,9 @@ impl SnapshotWorker {
     /// Returns how long to pause after a step that lasted `took`, or `None` if no snapshot is being
     /// written or verified.
     pub(crate) fn pause(&self, took: Duration) -> Option<Duration> {
+        if self.setting_aside.is_some() {
+            return Some(Pace::Hurried.pause(took));
+        }
         if !self.is_writing() && self.sender.is_scrubbing() && self.requests.is_idle() {
             return Some(STEP_PAUSE);
         }
@@ -297,6 +309,18 @@ impl SnapshotWorker {
         }
         if let Some((step, _)) = self.postponed_load.take_if(|(_, at)| now >= *at + RETRY_AFTER) {
             return self.rebuild(step, now);
+        }
+
+        match self.requests.next_set_aside() {
+            Some(SetAsideRequest::Write(snapshot, time)) => {
+                self.setting_aside = Some(SetAsideWriter::new(*snapshot, time));
+            }
+            Some(SetAsideRequest::Remove) => set_aside::remove(&self.folder),
+            None => {}
+        }
+        // The node cannot catch up until the copy is complete, so the copy goes first.
+        if let Some(writer) = self.setting_aside.take() {
+            return self.set_aside(writer);
         }
 
         if let Some(slot) = self.requests.next_rejected() {
@@ -325,6 +349,34 @@ impl SnapshotWorker {
             1 => self.read(now),
             _ => self.receive(now),
         }
+    }
+
+    /// Writes the next part of the copy of the log and store.
+    fn set_aside(&mut self, mut writer: SetAsideWriter) -> Option<SnapshotEvent> {
+        let result = match writer.step(&self.folder) {
+            Ok(false) => {
+                self.setting_aside = Some(writer);
+                return None;
+            }
+            Ok(true) => Ok(()),
+            Err(error) if self.make_space_after(&error) => {
+                error!(%error, "no space to set the log and store aside; keeping no copy");
+                Ok(())
+            }
+            Err(error) => Err(error.to_string()),
+        };
+        Some(SnapshotEvent::SetAside(result))
+    }
+
+    /// Returns whether the error means that the disk is full. If so, deletes the files that are
+    /// kept only for an operator.
+    fn make_space_after(&self, error: &SnapshotError) -> bool {
+        let is_full = matches!(error, SnapshotError::Io { source, .. } if is_out_of_space(source));
+        if is_full {
+            self.folder.remove_unfinished(DISCARDED);
+            set_aside::remove(&self.folder);
+        }
+        is_full
     }
 
     fn write_notes(&mut self) -> Result<(), SnapshotError> {
@@ -421,7 +473,7 @@ impl SnapshotWorker {
                 Writing { replaces, ..Writing::new(snapshot, self.part_bytes, WRITTEN, now) }
             }
         };
-        let slot = writing.slot;
+        let slot = writing.head.point.slot;
         writing.pace = writing.pacer.pace(writing.bytes, self.requests.logged(), now);
         match writing.step(&self.folder) {
             Ok(false) => {
@@ -438,11 +490,7 @@ impl SnapshotWorker {
             }
             Err(error) => {
                 self.folder.remove_unfinished(WRITTEN);
-                // Make room for the next attempt by deleting the last snapshot of a discarded
-                // store, which is kept only for inspection.
-                if matches!(&error, SnapshotError::Io { source, .. } if is_out_of_space(source)) {
-                    self.folder.remove_unfinished(DISCARDED);
-                }
+                self.make_space_after(&error);
                 self.failed = writing.snapshot.map(|snapshot| (snapshot, now));
                 Some(SnapshotEvent::Failed { slot, why: error.to_string() })
             }
@@ -467,6 +515,7 @@ impl SnapshotWorker {
         Some(taken.unwrap_or_else(|error| {
             self.receiving = None;
             self.folder.remove_unfinished(RECEIVED);
+            self.make_space_after(&error);
             SnapshotEvent::Refused { slot, why: error.to_string() }
         }))
     }
@@ -476,7 +525,7 @@ impl SnapshotWorker {
         chunk: SnapshotPiece,
         now: Duration,
     ) -> Result<SnapshotEvent, SnapshotError> {
-        let SnapshotPiece { slot, file_bytes, offset, bytes } = chunk;
+        let SnapshotPiece { slot, file_bytes, offset, bytes, entry_checksums } = chunk;
         if self.received == Some(slot) {
             return Ok(SnapshotEvent::Received { slot, next: file_bytes });
         }
@@ -484,7 +533,9 @@ impl SnapshotWorker {
             |receiving: &Receiving| (receiving.slot, receiving.file_bytes) == (slot, file_bytes);
         let mut receiving = match self.receiving.take() {
             Some(receiving) if is_same(&receiving) => receiving,
-            _ if offset == 0 => Receiving::new(&self.folder, slot, file_bytes, now)?,
+            _ if offset == 0 => {
+                Receiving::new(&self.folder, slot, file_bytes, entry_checksums, now)?
+            }
             // The chunk is from the middle of an unknown file, so ask for the file from its start.
             other => {
                 self.receiving = other;
@@ -508,8 +559,9 @@ impl SnapshotWorker {
 
     /// Installs a peer's snapshot as this node's own, once all needed parts have arrived.
     fn finish(&mut self, receiving: Receiving, now: Duration) -> Result<Loaded, SnapshotError> {
-        let Receiving { slot, file_bytes, reader, .. } = receiving;
-        let loaded = reader.finish()?.loaded;
+        let Receiving { slot, file_bytes, reader, entry_checksums, .. } = receiving;
+        let mut loaded = reader.finish()?.loaded;
+        loaded.head.entry_checksums = entry_checksums;
         if self.folder.keeps_store {
             if loaded.store.is_none() {
                 return Err(refused(&self.folder, 0, "it comes from a node that stores no data"));
@@ -517,6 +569,7 @@ impl SnapshotWorker {
             // The notes record that this store was copied from a peer. Write them before installing
             // the snapshot, so that a crash cannot leave the snapshot without that record.
             self.write_notes()?;
+            checksums::write(&self.folder, &loaded.head)?;
             self.folder.commit(RECEIVED, slot, self.is_rebuilding)?;
             self.sender.add(slot, file_bytes);
         } else {

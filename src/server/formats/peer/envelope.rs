@@ -94,7 +94,7 @@ pub fn decode_peer(input: &Bytes) -> Result<PeerMessage, DecodeError> {
         Some(&rollback::KIND) => {
             rollback::decode_rollback_check(input).map(PeerMessage::RollbackCheck)
         }
-        Some(history::REQUEST..=history::RESPONSE) => {
+        Some(history::REQUEST..=history::RESPONSE_WITH_DIFFERENCE) => {
             history::decode_history(input).map(PeerMessage::History)
         }
         Some(&condition::CONDITION) => {

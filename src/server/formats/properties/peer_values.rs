@@ -60,7 +60,7 @@ generators! {
         LinkTest(test),
         Sites(message),
     }
-    enum HistoryMessage { Request(slots), Response { slots, digest, stopped_at } }
+    enum HistoryMessage { Request(slots), Response { slots, digest, stopped_at, differs_at } }
     struct ComparedSlots { first, last, is_search }
     struct TestTransfer { id, bytes = padding, is_response }
     struct HighestPledge { generation, ballot, last }
@@ -117,7 +117,7 @@ generators! {
 
     enum SnapshotMessage {
         Ask { slot, offset },
-        Piece { slot, file_bytes, offset, checksum, bytes },
+        Piece { slot, file_bytes, offset, checksum, bytes, entry_checksums },
         Held { slot, digest },
     }
     enum StoreClaim {

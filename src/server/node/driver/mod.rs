@@ -395,8 +395,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     /// has chosen entries that conflict with other nodes' (see `rollback::comparison`). Returns the
     /// event if it was not refused.
     fn unless_refused(&self, event: Event, now: Duration) -> Option<Event> {
+        let standing = self.histories.standing();
         match self.node.replica() {
-            _ if self.histories.standing() != Standing::Serving => event.refuse(problems::refusal),
+            _ if standing != Standing::Serving => event.refuse(problems::refusal(standing)),
             // Refusing a request for the store's view would be pointless, because readers can also
             // get the view directly from `views`.
             _ if matches!(event, Event::View(_)) => Some(event),
@@ -583,7 +584,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             for (Token(token), why) in rejected {
                 self.proposals.rejected(token, why, self.node.now());
             }
-            reads.into_iter().for_each(|read| self.proposals.requests.confirmed(read));
+            for read in reads {
+                self.histories.on_read_index(read);
+                self.proposals.requests.confirmed(read);
+            }
         }
     }
 

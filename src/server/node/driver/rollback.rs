@@ -65,6 +65,11 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
     }
 
+    /// Sets how many checksums are kept before a snapshot, so that tests reach the limit quickly.
+    pub fn set_checksums_kept(&mut self, slots: u64) {
+        self.node.history.kept = slots;
+    }
+
     /// Subscribes to the doubts that must survive a restart.
     pub fn log_doubts(&self) -> watch::Receiver<LogDoubts> {
         self.doubts.published.subscribe()
@@ -134,7 +139,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     }
 
     fn fence_if_due(&mut self, now: Duration) {
-        if let Some((from, seen)) = self.histories.take_due_fence(now) {
+        if let Some((from, seen)) = self.histories.take_due_fence(self.node.history.last(), now) {
             self.fence(from, seen);
         }
     }
@@ -147,7 +152,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         self.node.applied.set_hidden(standing != Standing::Serving);
         if standing != Standing::Serving {
-            self.queries.watches.refuse(problems::refusal, self.now());
+            self.queries.watches.refuse(problems::refusal(standing), self.now());
         }
         if let Standing::Stopped(slot) = standing {
             self.snapshots.keep_store();
@@ -160,8 +165,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         // The search for the first differing slot changes the standing, but needs no new log line.
         if std::mem::discriminant(&standing) != std::mem::discriminant(&before) {
             match problems::of_own_history(&self.histories, &self.node) {
+                Some((why, _)) if standing == Standing::Outdated => info!("{why}"),
                 Some((why, _)) => error!("{why}; see `paxos status`"),
-                None => info!("the majority has this node's history, so it serves requests again"),
+                None => info!("this node has compared its history, and serves requests again"),
             }
         }
     }
@@ -169,6 +175,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn tick_rollback(&mut self, now: Duration) {
         let before = self.histories.standing();
         self.histories.tick(&self.node, &mut self.network);
+        let copied = self.snapshots.copied_up_to();
+        if self.histories.tick_gaps(copied, &mut self.node, &mut self.network) {
+            self.snapshots.set_aside(&self.node);
+        }
         self.follow_standing(before);
         if self.histories.has_stopped() {
             return;
@@ -211,7 +221,9 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(super) fn report_rollback(&self, status: &mut NodeStatus) {
         status.differing_history = match self.histories.standing() {
             Standing::Stopped(slot) | Standing::Undecided(slot) => Some(slot),
-            Standing::Serving => self.histories.excluded().map(|(_, slot)| slot).min(),
+            Standing::Serving | Standing::Outdated => {
+                self.histories.excluded().map(|(_, slot)| slot).min()
+            }
         };
         if let Some((why, next)) = problems::of_own_history(&self.histories, &self.node) {
             status.health = Health::NoQuorum;

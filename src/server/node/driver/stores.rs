@@ -49,7 +49,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         }
         self.snapshots.installed(newest, effects.end());
         self.recorder.skipped(newest.slot);
-        self.node.history = History::after(newest.slot);
+        let kept = self.node.history.kept;
+        self.node.history = History::of_snapshot(newest.slot, &loaded.head.entry_checksums);
+        self.node.history.kept = kept;
+        self.histories.installed(&self.node, &mut self.network);
         let digest = loaded.digest;
         self.node.applied.resume_from(loaded, self.node.steady());
         if self.store().is_some() {

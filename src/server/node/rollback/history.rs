@@ -9,9 +9,9 @@ use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_core::paxos::message::{Entry, Payload};
 use std::collections::VecDeque;
 
-/// The digests of this many slots are kept even after the log has dropped the entries. A peer that
-/// missed the last snapshot can then still be compared.
-const KEPT_SLOTS_MIN: u64 = 1 << 16;
+/// The checksums of this many slots before a snapshot are kept, in memory and with the snapshot. A
+/// peer that missed the snapshot can then still be compared, unless it is further behind.
+pub const CHECKSUMS_KEPT: u64 = 1 << 16;
 
 /// An odd constant that spreads the bits of a number (2⁶⁴ divided by the golden ratio).
 const SPREAD: u64 = 0x9E37_79B9_7F4A_7C15;
@@ -23,12 +23,42 @@ pub(crate) struct History {
     base: Slot,
     /// The element at index `i` is the sum up to slot `base + i`. There is always at least one.
     sums: VecDeque<u32>,
+    /// See [`CHECKSUMS_KEPT`]. Tests lower it.
+    pub(crate) kept: u64,
 }
 
 impl History {
     /// Creates a history whose first entry will be the one after slot `base`.
     pub(crate) fn after(base: Slot) -> History {
-        History { base, sums: VecDeque::from([0]) }
+        History { base, sums: VecDeque::from([0]), kept: CHECKSUMS_KEPT }
+    }
+
+    /// Creates a history that ends at a snapshot's `slot`, from the result of `checksums_up_to`.
+    pub(crate) fn of_snapshot(slot: Slot, checksums: &[u8]) -> History {
+        let (_, checksums) = checksums.as_rchunks::<4>();
+        let count = slot.0.min(checksums.len() as u64);
+        let count = if planted!(ChecksumsNotLoaded) { 0 } else { count };
+        let mut history = History::after(Slot(slot.0 - count));
+        for checksum in &checksums[checksums.len() - count as usize..] {
+            history.push_checksum(u32::from_le_bytes(*checksum));
+        }
+        history
+    }
+
+    /// Returns the checksums to keep with a snapshot of `slot`: four bytes each, little-endian.
+    pub(crate) fn checksums_up_to(&self, slot: Slot) -> Bytes {
+        if slot > self.last() {
+            return Bytes::new();
+        }
+        let first = self.base.0.max(slot.0.saturating_sub(self.kept)) + 1;
+        let checksums = (first..=slot.0).filter_map(|slot| self.digest(Slot(slot), Slot(slot)));
+        checksums.flat_map(u32::to_le_bytes).collect()
+    }
+
+    /// Returns whether the two histories differ in the slots that both know.
+    pub(crate) fn differs_from(&self, other: &History) -> bool {
+        let (first, last) = (self.first().max(other.first()), self.last().min(other.last()));
+        self.digest(first, last) != other.digest(first, last)
     }
 
     pub(crate) fn first(&self) -> Slot {
@@ -43,8 +73,13 @@ impl History {
     /// Adds the chosen entry of the slot after `last`.
     #[inline]
     pub(crate) fn push(&mut self, entry: &Entry<Bytes>) {
+        self.push_checksum(checksum(self.last().next(), entry));
+    }
+
+    #[inline]
+    fn push_checksum(&mut self, checksum: u32) {
         let before = self.sums.back().copied().unwrap_or_default();
-        self.sums.push_back(before.wrapping_add(checksum(self.last().next(), entry)));
+        self.sums.push_back(before.wrapping_add(checksum));
     }
 
     /// Returns the digest of the slots `first..=last`, unless the range is empty or not known.
@@ -58,7 +93,7 @@ impl History {
 
     /// Drops old digests, because the log has dropped the entries up to `slot`.
     pub(crate) fn truncate(&mut self, slot: Slot) {
-        let base = slot.0.min(self.last().0.saturating_sub(KEPT_SLOTS_MIN));
+        let base = slot.min(self.last()).0.saturating_sub(self.kept);
         if base > self.base.0 {
             self.sums.drain(..(base - self.base.0) as usize);
             self.base = Slot(base);
@@ -111,11 +146,25 @@ mod tests {
     }
 
     #[test]
+    fn the_checksums_of_a_snapshot_restore_the_end_of_its_history() {
+        let mut whole = history(2, 3..=9);
+        for (kept, first) in [(4, 5), (100, 3)] {
+            whole.kept = kept;
+            let restored = History::of_snapshot(Slot(8), &whole.checksums_up_to(Slot(8)));
+            assert_eq!((restored.first(), restored.last()), (Slot(first), Slot(8)));
+            assert!(!restored.differs_from(&whole));
+            assert!(restored.differs_from(&history(0, [1, 2, 3, 4, 5, 0])));
+        }
+        // A peer may send more checksums than there are slots, or a part of one.
+        assert_eq!(History::of_snapshot(Slot(2), &[7; 15]).first(), Slot(1));
+    }
+
+    #[test]
     fn a_truncation_keeps_the_newest_digests() {
-        let last = KEPT_SLOTS_MIN + 10;
+        let last = CHECKSUMS_KEPT + 10;
         let mut history = history(0, 1..=last);
         let before = history.digest(Slot(11), Slot(last));
-        history.truncate(Slot(4));
+        history.truncate(Slot(CHECKSUMS_KEPT + 4));
         assert_eq!(history.first(), Slot(5));
         history.truncate(Slot(last));
         assert_eq!((history.first(), history.last()), (Slot(11), Slot(last)));

@@ -6,10 +6,12 @@
 //!
 //! Some rollbacks look exactly like an ordinary restart. Two *histories* may then arise, in which
 //! the same slots hold different chosen entries. `comparison` finds that out when the nodes of the
-//! two sides meet, from the digests in `history`. `problems` describes all of this to the operator.
+//! two sides meet, from the digests in `history`. `gap` covers a peer that is too far ahead for
+//! that. `problems` describes all of this to the operator.
 
 pub mod comparison;
-pub(crate) mod history;
+mod gap;
+pub mod history;
 pub mod identity;
 mod peer;
 pub(crate) mod problems;

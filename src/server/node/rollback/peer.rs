@@ -1,10 +1,12 @@
 //! Tracks how far one peer's history (its chosen entries) is known to agree with this node's, and
 //! holds back the peer's messages until the entries that they rely on have been compared.
 
+use super::gap::Gap;
 use super::history::History;
 use crate::formats::peer::history::ComparedSlots;
 use crate::node::state::events::Event;
 use paxos_ssh_core::paxos::ballot::{Ballot, Slot};
+use paxos_ssh_core::paxos::configuration::ConfigurationNumber;
 use paxos_ssh_core::paxos::rollback::HighestPledge;
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -55,6 +57,16 @@ pub(super) struct PeerHistory {
     /// The last slot up to which no difference was found.
     pub(super) agreed: Slot,
     difference: Option<Difference>,
+    /// Set if the last comparison that was needed found no slot in common, and the peer was not
+    /// behind.
+    pub(super) gap: Option<Gap>,
+    /// Set if the peer has chosen more than a confirmed leader has proposed. The value is this
+    /// node's last slot when it found that out.
+    pub(super) exceeded_leader_at: Option<Slot>,
+    /// The peer's report that it has found out the same about this node.
+    pub(super) reported_difference: Option<Slot>,
+    /// The newest configuration and the last chosen slot that the peer has announced.
+    pub(super) announced: Option<(ConfigurationNumber, Slot)>,
     /// The slot at which the peer has found that it differs from the majority.
     pub(super) stopped_at: Option<Slot>,
     /// When the last request was sent, and whether it is still without a response.
@@ -78,6 +90,7 @@ impl PeerHistory {
     pub(super) fn reconnected(&mut self, last: Slot) {
         self.met_at = last;
         self.agreed = Slot(0);
+        self.exceeded_leader_at = None;
         self.is_awaited = false;
         self.is_compared = false;
     }
@@ -85,6 +98,28 @@ impl PeerHistory {
     /// Requires the peer to agree up to this node's last slot, `last`.
     pub(super) fn meet(&mut self, last: Slot) {
         self.met_at = last;
+    }
+
+    /// Treats the peer as agreeing up to this node's `last` slot, although that cannot be checked.
+    pub(super) fn assume_agreement(&mut self, last: Slot) {
+        self.agreed = last;
+        self.gap = None;
+    }
+
+    /// Returns whether the peer has entries after this node's `last` slot, and cannot be compared.
+    #[inline]
+    pub(super) fn is_beyond_gap(&self, last: Slot) -> bool {
+        self.gap.is_some_and(|gap| gap.is_ahead_of(last))
+    }
+
+    /// Records a gap, unless the peer is already known to agree with all that it has to.
+    pub(super) fn found_gap(&mut self, found: Gap) {
+        if let Some(gap) = &mut self.gap {
+            gap.first = found.first;
+            gap.claimed = gap.claimed.max(found.claimed);
+        } else if self.agreed < self.met_at {
+            self.gap = Some(found);
+        }
     }
 
     /// Records the ballot of a message from the peer, and returns whether it is a new one.
@@ -105,15 +140,16 @@ impl PeerHistory {
     }
 
     /// Returns a slot at which the peer's history differs from this node's. It is the first such
-    /// slot once the search has ended.
+    /// slot once the search has ended. Without slots in common, it is only an estimate.
     pub(super) fn differs_at(&self) -> Option<Slot> {
-        self.difference.map(|difference| difference.last)
+        let found = self.difference.map(|difference| difference.last);
+        found.or(self.exceeded_leader_at).or(self.reported_difference)
     }
 
     /// Returns whether nothing that the peer sends may be used.
     #[inline]
     pub(super) fn is_excluded(&self) -> bool {
-        self.difference.is_some() || self.stopped_at.is_some()
+        self.differs_at().is_some() || self.stopped_at.is_some()
     }
 
     /// Returns the slots to compare next in the search for the first difference.
@@ -122,7 +158,13 @@ impl PeerHistory {
     }
 
     /// Compares the peer's `digest` of `slots` with this node's own.
-    pub(super) fn compare(&mut self, slots: ComparedSlots, digest: u32, history: &History) {
+    pub(super) fn compare(
+        &mut self,
+        slots: ComparedSlots,
+        digest: u32,
+        history: &History,
+        now: Duration,
+    ) {
         self.is_awaited = false;
         let ComparedSlots { first, last, is_search } = slots;
         let own_digest = history.digest(first, last);
@@ -139,13 +181,21 @@ impl PeerHistory {
             } else if expected == Some(slots) {
                 difference.first = last.next();
             }
+        } else if let Some(gap) = Gap::of(slots, history, now) {
+            // What the peer claimed on an earlier connection may have come from another log.
+            self.gap.take_if(|_| !self.is_compared);
+            // A known difference remains, unless the peer has got another log.
+            self.difference.take_if(|_| !self.is_compared);
+            self.found_gap(gap);
+            self.is_compared = true;
         } else if differs {
+            (self.gap, self.exceeded_leader_at) = (None, None);
             self.difference.get_or_insert(Difference { first, last });
             self.agreed = Slot(0);
             self.is_compared = true;
         } else if own_digest.is_some() || first > last {
-            // Histories without a slot in common do not differ.
-            self.difference = None;
+            // A peer that is too far behind to be compared has to check that itself.
+            (self.difference, self.gap, self.exceeded_leader_at) = (None, None, None);
             self.agreed = self.agreed.max(last.min(history.last()));
             self.is_compared = true;
         }

@@ -21,6 +21,10 @@ const LIKELY_CAUSE: &str = "probably because a node's disk was restored to an ol
 /// The error message for a request at a node that does not serve its history.
 pub(crate) const REFUSAL: &str = "this node's history differs from that of other nodes";
 
+/// The error message for a request at a node that has not yet compared its log with newer members.
+pub(crate) const OUTDATED: &str =
+    "this node has missed a change of members, and is checking its log";
+
 fn names(ids: impl IntoIterator<Item = NodeId>, node: &Node<impl World>) -> String {
     ids.into_iter().map(|id| node.name(id)).collect::<Vec<_>>().join(" and ")
 }
@@ -63,6 +67,11 @@ pub(crate) fn of_wait(node: &Node<impl World>, boot_wait_end: Duration) -> Optio
 pub(crate) fn of_own_history(histories: &Histories, node: &Node<impl World>) -> Option<Problem> {
     match histories.standing() {
         Standing::Serving => None,
+        Standing::Outdated => {
+            let next =
+                "wait a moment; if this persists, check that this node can reach the members";
+            Some((format!("requests are refused: {OUTDATED}"), next.to_owned()))
+        }
         Standing::Undecided(slot) => {
             let why = format!(
                 "requests are refused: this node and {} have different histories from slot {slot} \
@@ -95,7 +104,11 @@ fn replacement(name: &str) -> String {
     )
 }
 
-/// Builds the error for a request at a node that does not serve its history.
-pub(crate) fn refusal() -> RequestError {
-    RequestError::NoQuorum(REFUSAL.to_owned())
+/// Returns the function that builds the error for a request at a node that does not serve its
+/// history.
+pub(crate) fn refusal(standing: Standing) -> fn() -> RequestError {
+    match standing {
+        Standing::Outdated => || RequestError::NoQuorum(OUTDATED.to_owned()),
+        _ => || RequestError::NoQuorum(REFUSAL.to_owned()),
+    }
 }

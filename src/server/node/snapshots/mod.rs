@@ -10,6 +10,7 @@
 //! * `store_changes` decides when to drop the store, and `store_rebuild` builds a new store.
 //! * `copies` lets nodes without a store truncate their logs once enough stores hold the data.
 //! * `repair` replaces a damaged log file with a snapshot.
+//! * `set_aside` keeps a copy of data that may belong to another history.
 
 mod comparison;
 mod copies;
@@ -20,6 +21,7 @@ mod receive;
 mod repair;
 pub mod schedule;
 mod send;
+mod set_aside;
 mod store_changes;
 mod store_rebuild;
 
@@ -32,6 +34,7 @@ use crate::formats::peer::envelope::PeerMessage;
 use crate::formats::peer::snapshot_call::SnapshotMessage;
 use crate::formats::peer::store_claim::StoreClaim;
 use crate::node::requests::waiting::Requests;
+use crate::node::rollback::history::History;
 use crate::node::state::acceptor_log::AcceptorLog;
 use crate::node::state::applied::drop_in_background;
 use crate::node::state::network::Network;
@@ -48,11 +51,14 @@ use own::OwnSnapshots;
 use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_core::paxos::depths::Depth;
 use paxos_ssh_core::paxos::record::LogPosition;
+use paxos_ssh_core::paxos::replica::Replica;
 use paxos_ssh_interface::log::{error, info, warn};
+use paxos_ssh_interface::wire::frame::CHECKSUMS_PROTOCOL;
 use receive::{Progress, SnapshotTransfer};
 use repair::LogRepair;
 use schedule::Due;
 use send::Readers;
+use set_aside::SetAside;
 use store_changes::{RoleChange, StoreChanges};
 use store_rebuild::StoreRebuild;
 
@@ -68,6 +74,7 @@ pub(crate) struct NodeSnapshots {
     changes: StoreChanges,
     truncation: TruncationPolicy,
     repair: LogRepair,
+    set_aside: SetAside,
     /// Identifies the store that this node had at the last tick. If the store has been replaced
     /// since, the old store's views (copy-on-write snapshots that readers hold in memory) must be
     /// closed.
@@ -92,6 +99,7 @@ impl NodeSnapshots {
     ) -> NodeSnapshots {
         NodeSnapshots {
             comparison: DigestExchange::new(id, disk.notes(), loaded),
+            set_aside: SetAside::new(&*disk),
             disk,
             own: OwnSnapshots::new(loaded, end),
             readers: Readers::default(),
@@ -144,7 +152,10 @@ impl NodeSnapshots {
     /// the operator. The list does not include [`NodeSnapshots::problem`].
     pub(crate) fn problems(&self, node: &Node<impl World>) -> Vec<(String, String)> {
         let dispute = self.comparison.dispute().problem(node);
-        [dispute, self.repair.problem(), self.truncation.problem()].into_iter().flatten().collect()
+        [dispute, self.repair.problem(), self.truncation.problem(), self.set_aside.problem()]
+            .into_iter()
+            .flatten()
+            .collect()
     }
 
     /// Returns whether a file that the log still needs is damaged or missing.
@@ -166,8 +177,18 @@ impl NodeSnapshots {
     pub(crate) fn take(&mut self, due: Due, node: &Node<impl World>) {
         let is_read = self.readers.oldest(node.now()).is_some();
         if self.changes.rebuild().is_none() && self.own.admits(&due, is_read) {
-            self.own.write(due, false, node.effects.end(), &mut *self.disk);
+            self.own.write(due, false, node, &mut *self.disk);
         }
+    }
+
+    /// Starts to copy the log and store, unless that is in progress.
+    pub(crate) fn set_aside(&mut self, node: &Node<impl World>) {
+        self.set_aside.begin(node, &mut *self.disk);
+    }
+
+    /// Returns the slot up to which this node's data was set aside, or is itself a peer's copy.
+    pub(crate) fn copied_up_to(&self) -> Slot {
+        self.set_aside.covered
     }
 
     /// Records that the log is durable up to `position`.
@@ -185,6 +206,7 @@ impl NodeSnapshots {
     ) {
         let now = node.now();
         self.follow_role(node);
+        self.set_aside.tick(log.has_space(), node, &mut *self.disk);
         let received = self.transfer.progress().map(|progress| progress.received_bytes);
         if self.changes.drop_for_download(received, node, &mut *self.disk) {
             self.clear(false);
@@ -275,7 +297,7 @@ impl NodeSnapshots {
             && self.own.is_extra(node.applied.slot()) != Some(false)
             && let Some(due) = repair::from_memory(node)
         {
-            self.own.write(due, true, node.effects.end(), &mut *self.disk);
+            self.own.write(due, true, node, &mut *self.disk);
         }
     }
 
@@ -291,8 +313,9 @@ impl NodeSnapshots {
         match message {
             // A node without a log has no snapshot, which it reports with an empty chunk.
             SnapshotMessage::Ask { offset, .. } if node.replica().is_none() => {
+                let (bytes, entry_checksums) = Default::default();
                 let none =
-                    SnapshotPiece { slot: Slot(0), file_bytes: 0, offset, bytes: Bytes::new() };
+                    SnapshotPiece { slot: Slot(0), file_bytes: 0, offset, bytes, entry_checksums };
                 self.on_event(SnapshotEvent::Piece(from, none), node, network);
             }
             SnapshotMessage::Ask { slot, offset } => {
@@ -305,12 +328,19 @@ impl NodeSnapshots {
                 self.readers.enqueue(PieceWanted { to: from, slot, offset }, takes_part);
                 self.readers.serve(&mut *self.disk, node.now(), client_work(node, requests));
             }
-            SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes } => {
+            SnapshotMessage::Piece {
+                slot,
+                file_bytes,
+                offset,
+                checksum,
+                bytes,
+                entry_checksums,
+            } => {
                 if crc32c::crc32c(&bytes) != checksum {
                     warn!(from = %node.name(from), "a snapshot chunk was damaged in transit");
                     return;
                 }
-                let chunk = SnapshotPiece { slot, file_bytes, offset, bytes };
+                let chunk = SnapshotPiece { slot, file_bytes, offset, bytes, entry_checksums };
                 self.on_chunk(from, chunk, node, network);
             }
             SnapshotMessage::Held { slot, digest } => {
@@ -362,6 +392,7 @@ impl NodeSnapshots {
                 self.truncate(node, network);
             }
             SnapshotEvent::Cleared => self.changes.cleared(node, &mut *self.disk),
+            SnapshotEvent::SetAside(result) => self.set_aside.ended(result, node.now()),
             SnapshotEvent::Failed { slot, why } => {
                 self.fail(format!("the snapshot of slot {slot} was not written: {why}"));
             }
@@ -374,7 +405,7 @@ impl NodeSnapshots {
                     self.write_from_memory(node);
                 }
             }
-            SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes }) => {
+            SnapshotEvent::Piece(to, SnapshotPiece { slot, file_bytes, offset, mut bytes, .. }) => {
                 let is_withheld = self.comparison.withholds(to, node, network)
                     && self.held().confirmed() != Some(slot);
                 if self.changes.is_damaged() || is_withheld {
@@ -386,7 +417,20 @@ impl NodeSnapshots {
                     self.metrics.sent_bytes.inc_by(bytes.len() as u64);
                 }
                 let checksum = crc32c::crc32c(&bytes);
-                let chunk = SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes };
+                let is_first = offset == 0 && !bytes.is_empty();
+                let entry_checksums = if is_first && network.supports(to, CHECKSUMS_PROTOCOL) {
+                    node.history.checksums_up_to(slot)
+                } else {
+                    Bytes::new()
+                };
+                let chunk = SnapshotMessage::Piece {
+                    slot,
+                    file_bytes,
+                    offset,
+                    checksum,
+                    bytes,
+                    entry_checksums,
+                };
                 network.send(&[to], PeerMessage::Snapshot(chunk));
             }
             SnapshotEvent::Received { slot, next } => {
@@ -415,13 +459,18 @@ impl NodeSnapshots {
     }
 
     /// Checks a downloaded snapshot before it is installed. During the download, this node may have
-    /// learned that another node's store differs from the snapshot. If so, deletes the snapshot and
-    /// returns `true`.
+    /// learned that another node's store differs from the snapshot, or may have learned entries
+    /// that differ from the snapshot's. If so, deletes the snapshot and returns `true`.
     pub(crate) fn rejects(&mut self, loaded: &Loaded, node: &Node<impl World>) -> bool {
-        let is_rejected = self.comparison.contests(loaded, node);
+        let slot = loaded.head.point.slot;
+        let history = History::of_snapshot(slot, &loaded.head.entry_checksums);
+        // A member without a role takes no part in comparisons, and needs only the members.
+        let has_other_history =
+            history.differs_from(&node.history) && !node.replica().is_some_and(Replica::is_client);
+        let is_rejected = has_other_history || self.comparison.contests(loaded, node);
         if is_rejected {
-            let slot = loaded.head.point.slot;
-            warn!(%slot, "rejected a peer's snapshot because another store differs from it");
+            let differing = if has_other_history { "this node's history" } else { "another store" };
+            warn!(%slot, "rejected a peer's snapshot because {differing} differs from it");
             self.disk.reject(slot);
             self.comparison.not_installed(node, &mut *self.disk);
             self.transfer.refused(node.now());
@@ -436,6 +485,7 @@ impl NodeSnapshots {
         self.metrics.installed.inc();
         self.comparison.forget_own();
         self.own.installed(newest, end);
+        self.set_aside.covered = newest.slot;
         self.problem = None;
     }
 

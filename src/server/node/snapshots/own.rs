@@ -175,16 +175,17 @@ impl OwnSnapshots {
         !is_skipped
     }
 
-    /// Queues a snapshot, to be written once the log is durable up to `end`.
+    /// Queues a snapshot, to be written once the log is durable up to its present end.
     pub(super) fn write(
         &mut self,
-        Due { snapshot, covers }: Due,
+        Due { mut snapshot, covers }: Due,
         is_extra: bool,
-        end: LogPosition,
+        node: &Node<impl World>,
         disk: &mut dyn Snapshots,
     ) {
         let slot = snapshot.head.point.slot;
         let time = snapshot.head.time;
+        snapshot.head.entry_checksums = node.history.checksums_up_to(slot);
         if self.writing.len() == WRITING_MAX {
             self.writing.pop_first();
         }
@@ -198,7 +199,7 @@ impl OwnSnapshots {
         if self.unlogged.len() > 1 {
             self.unlogged.pop_back();
         }
-        self.unlogged.push_back((end, snapshot));
+        self.unlogged.push_back((node.effects.end(), snapshot));
         self.follow_log(disk);
     }
 

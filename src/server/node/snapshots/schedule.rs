@@ -221,6 +221,7 @@ impl DueSnapshots {
             cluster_version: store.map_or(self.cluster_version, Store::cluster_version),
             bundles: store.map_or_else(|| self.bundles.iter().cloned().collect(), Store::bundles),
             counted: 0,
+            entry_checksums: Bytes::new(),
         };
         Snapshot { head, store: store.map(Store::view) }
     }

@@ -14,6 +14,7 @@ use crate::disk::files::Storage;
 use crate::disk::snapshots::SnapshotHead;
 use crate::disk::snapshots::backup::{BackupFile, restore};
 use crate::formats::log::genesis::{BACKUP_FILE, GenesisFile};
+use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::{ClusterTime, NodeId, Slot};
 use paxos_ssh_core::paxos::snapshot::SnapshotPoint;
 use paxos_ssh_interface::log::info;
@@ -44,6 +45,11 @@ pub(super) fn first_snapshot(
         cluster_version: restored.cluster_version,
         bundles: Vec::new(),
         counted: 0,
+        // No entry precedes the backup. A checksum that all nodes share stands in for one, so that
+        // they can compare their histories from the start.
+        entry_checksums: Bytes::copy_from_slice(
+            &crc32c::crc32c(restored.digest.as_bytes()).to_le_bytes(),
+        ),
     };
     let point = head.point.clone();
     let path = data_dir.join(BACKUP_FILE);

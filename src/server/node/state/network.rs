@@ -73,6 +73,11 @@ impl<P: Peers> Network<P> {
         self.links.send(to, message);
     }
 
+    /// Returns whether the peer is known to support this version of the peer protocol.
+    pub(crate) fn supports(&self, peer: NodeId, protocol: u16) -> bool {
+        self.links.protocol(peer) >= Some(protocol)
+    }
+
     /// Returns whether this node has been connected to the peer, and the link is not down.
     pub(crate) fn is_linked(&self, peer: NodeId) -> bool {
         self.links.protocol(peer).is_some() && self.peers.link(peer) != Some(false)

@@ -97,8 +97,12 @@ impl<W: World> Node<W> {
             let is_learner = replica.configurations().newest().keeps_store(id);
             is_learner && (has_rows || replica.truncation_point() <= Slot(1))
         });
+        let head = start.loaded.as_ref().map(|loaded| &loaded.head);
+        let history = head.map(|head| History::of_snapshot(head.point.slot, &head.entry_checksums));
         let mut applied = Applied::new(keeps_store, genesis.as_ref(), start);
-        let mut history = History::after(applied.slot());
+        // `applied` may have ignored the snapshot, and start from the first slot.
+        let history = history.filter(|history| history.last() == applied.slot());
+        let mut history = history.unwrap_or_else(|| History::after(applied.slot()));
         if let Some(replica) = &replica {
             applied.rebuild(log, chosen, replica, &world, |entry| history.push(entry))?;
         }

@@ -31,6 +31,7 @@ use paxos_ssh_core::store::outcome::Outcome;
 use paxos_ssh_core::store::versions::SERVING_VERSION;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use paxos_ssh_server::disk::log::memory::MemoryDisk;
+use paxos_ssh_server::disk::snapshots::set_aside::SetAsideRequest;
 use paxos_ssh_server::disk::snapshots::{
     Loaded, PieceWanted, Snapshot, SnapshotEvent, SnapshotHead, SnapshotPiece, Snapshots,
 };
@@ -72,6 +73,8 @@ struct StorageRequests {
     received: Vec<SnapshotPiece>,
     /// The slots before which snapshots may be deleted.
     kept_from: Vec<Slot>,
+    /// Whether the node has removed the log and store that it had set aside before it started.
+    is_copy_removed: bool,
 }
 
 /// Snapshot storage that only records the node's requests.
@@ -93,6 +96,16 @@ impl Snapshots for FakeStorage {
 
     fn keep_from(&mut self, slot: Slot) {
         self.0.lock().unwrap().kept_from.push(slot);
+    }
+
+    /// Records a removal. A copy needs no event, because there are no files.
+    fn set_aside(&mut self, request: SetAsideRequest) -> bool {
+        self.0.lock().unwrap().is_copy_removed |= matches!(request, SetAsideRequest::Remove);
+        false
+    }
+
+    fn set_aside_at(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
     }
 }
 
@@ -188,6 +201,7 @@ impl ClusterLog {
             cluster_version: store.cluster_version(),
             bundles: store.bundles(),
             counted: 0,
+            entry_checksums: Bytes::new(),
         };
         Loaded { head, store: Some(store), digest: DIGEST }
     }
@@ -196,6 +210,13 @@ impl ClusterLog {
 fn put(key: &str) -> Operation {
     let (key, value) = (Bytes::from(key.to_owned()), Bytes::from_static(b"value"));
     Operation::put(key, value, Condition::Always)
+}
+
+/// Gives a snapshot the checksum of its last entry, so that a node that continues from it can be
+/// compared. Any value will do, because the peers respond with the node's own digests.
+fn with_checksum(mut loaded: Loaded) -> Loaded {
+    loaded.head.entry_checksums = Bytes::from_static(b"last");
+    loaded
 }
 
 struct Node {
@@ -227,7 +248,7 @@ impl Node {
             (FakeWorld::default(), FakePeers::default(), FakeStorage::default());
         let parts = Parts {
             snapshots: Box::new(storage.clone()),
-            loaded,
+            loaded: loaded.map(with_checksum),
             snapshot_after: SNAPSHOT_AFTER,
             ..driver_parts(id, &disk, &clock, &peers)
         };
@@ -316,6 +337,8 @@ impl Node {
     }
 
     fn install_snapshot(&mut self, loaded: Loaded) {
+        let is_ahead = loaded.head.point.slot > self.driver.applied();
+        let loaded = if is_ahead { with_checksum(loaded) } else { loaded };
         self.handle(Event::Snapshot(SnapshotEvent::Loaded(Box::new(loaded))));
     }
 

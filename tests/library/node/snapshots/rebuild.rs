@@ -80,7 +80,13 @@ fn a_damaged_snapshot_is_neither_sent_nor_used() {
     node.take_snapshot_messages();
     // A chunk that was already read for a peer is replaced by an empty one.
     let bytes = Bytes::from_static(b"damaged");
-    let chunk = SnapshotPiece { slot: COMPARED_SLOT, file_bytes: 7, offset: 0, bytes };
+    let chunk = SnapshotPiece {
+        slot: COMPARED_SLOT,
+        file_bytes: 7,
+        offset: 0,
+        bytes,
+        entry_checksums: Bytes::new(),
+    };
     node.handle(Event::Snapshot(SnapshotEvent::Piece(PEER, chunk)));
     let sent = node.take_snapshot_messages();
     assert!(matches!(&sent[..], [(_, SnapshotMessage::Piece { bytes, .. })] if bytes.is_empty()));

@@ -4,11 +4,11 @@
 //! the test delivers them. A snapshot counts as written once the test calls `finish_snapshot`. A
 //! witness is a node that votes but has no store (no copy of the data).
 
-use super::{ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS, put};
+use super::{ClusterLog, DIGEST, LEADER, ME, MINUTE, Node, PEER, SECOND, WITNESS, put, start_node};
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_core::paxos::message::Payload;
-use paxos_ssh_server::disk::snapshots::{Loaded, SnapshotEvent, SnapshotPiece};
+use paxos_ssh_server::disk::snapshots::{Loaded, SnapshotEvent, SnapshotHead, SnapshotPiece};
 use paxos_ssh_server::formats::peer::snapshot_call::SnapshotMessage;
 use paxos_ssh_server::node::state::events::Event;
 use paxos_ssh_server::node::state::world::TICK;
@@ -30,7 +30,9 @@ fn all_stores_take_their_snapshots_at_the_same_slots() {
     assert!(snapshots.len() > 4, "{} snapshots", snapshots.len());
     let first = snapshots[0].point.slot;
     assert!(first > enabled_at);
-    assert_eq!(snapshots[0], cluster_log.snapshot(first).head);
+    let entry_checksums = snapshots[0].entry_checksums.clone();
+    assert_eq!(entry_checksums.len() as u64, 4 * first.0, "each entry has a checksum");
+    assert_eq!(snapshots[0], SnapshotHead { entry_checksums, ..cluster_log.snapshot(first).head });
     // A node that began from a snapshot continues in the same way.
     let mut third = Node::start(ME);
     third.install_snapshot(cluster_log.snapshot(first));
@@ -134,7 +136,13 @@ fn at_most_four_snapshots_are_skipped_while_a_peer_downloads_one() {
         // A peer keeps reading the first snapshot until the second one is due.
         if let (1, [head]) = (control.snapshots_taken().len(), &node.snapshots_taken()[..]) {
             let (slot, bytes) = (head.point.slot, Bytes::from_static(b"piece"));
-            let chunk = SnapshotPiece { slot, file_bytes: 10, offset: 0, bytes };
+            let chunk = SnapshotPiece {
+                slot,
+                file_bytes: 10,
+                offset: 0,
+                bytes,
+                entry_checksums: Bytes::new(),
+            };
             node.handle(Event::Snapshot(SnapshotEvent::Piece(PEER, chunk)));
         }
     }
@@ -207,4 +215,13 @@ fn a_snapshot_digest_that_differs_from_a_peers_is_reported() {
     assert!(!node.status_reason().contains("differs"), "{}", node.status_reason());
     report_digest(&mut node, LEADER, DIGEST + 1);
     assert!(node.status_reason().contains("the store of this node differs from that of n2"));
+}
+
+#[test]
+fn data_that_was_set_aside_is_removed_after_seven_days() {
+    let (mut node, _) = start_node();
+    for (time, is_removed) in [(7 * 24 * 60 * MINUTE - SECOND, false), (SECOND, true)] {
+        node.advance(time);
+        assert_eq!(node.storage.0.lock().unwrap().is_copy_removed, is_removed);
+    }
 }

@@ -30,7 +30,14 @@ fn take_requests(node: &mut Node) -> Vec<(NodeId, Option<Slot>, u64)> {
 fn receive_chunk(node: &mut Node, from: NodeId, slot: Slot, offset: u64, bytes: &'static [u8]) {
     let checksum = crc32c::crc32c(bytes);
     let (file_bytes, bytes) = (60, Bytes::from_static(bytes));
-    let chunk = SnapshotMessage::Piece { slot, file_bytes, offset, checksum, bytes };
+    let chunk = SnapshotMessage::Piece {
+        slot,
+        file_bytes,
+        offset,
+        checksum,
+        bytes,
+        entry_checksums: Bytes::new(),
+    };
     node.handle(Event::SnapshotMessage(from, chunk));
 }
 
@@ -224,7 +231,8 @@ fn entries_after_a_snapshot_are_kept_while_a_peer_downloads_it() {
     cluster_log.enable_snapshots();
     cluster_log.append_puts(250);
     node.catch_up(&cluster_log);
-    let slots: Vec<Slot> = node.snapshots_taken().iter().map(|head| head.point.slot).collect();
+    let heads = node.snapshots_taken();
+    let slots: Vec<Slot> = heads.iter().map(|head| head.point.slot).collect();
     node.finish_snapshot(slots[0], 1);
     node.take_snapshot_messages();
     let request = SnapshotMessage::Ask { slot: None, offset: 0 };
@@ -232,10 +240,23 @@ fn entries_after_a_snapshot_are_kept_while_a_peer_downloads_it() {
     let wanted = PieceWanted { to: PEER, slot: None, offset: 0 };
     assert_eq!(node.storage.0.lock().unwrap().wanted, [wanted]);
     let bytes = Bytes::from_static(b"piece");
-    let chunk = SnapshotPiece { slot: slots[0], file_bytes: 9, offset: 0, bytes: bytes.clone() };
+    let chunk = SnapshotPiece {
+        slot: slots[0],
+        file_bytes: 9,
+        offset: 0,
+        bytes: bytes.clone(),
+        entry_checksums: Bytes::new(),
+    };
     node.handle(Event::Snapshot(SnapshotEvent::Piece(PEER, chunk)));
     let checksum = crc32c::crc32c(&bytes);
-    let sent = SnapshotMessage::Piece { slot: slots[0], file_bytes: 9, offset: 0, checksum, bytes };
+    let sent = SnapshotMessage::Piece {
+        slot: slots[0],
+        file_bytes: 9,
+        offset: 0,
+        checksum,
+        bytes,
+        entry_checksums: heads[0].entry_checksums.clone(),
+    };
     assert_eq!(node.take_snapshot_messages(), [(vec![PEER], sent)]);
     // Despite a newer snapshot, the log keeps the entries that the peer will need.
     node.finish_snapshot(slots[1], 2);

@@ -1,8 +1,10 @@
 //! Tests snapshots of the store in a real directory. This file has the fixtures that the tests
 //! share.
 
+mod checksums;
 mod files;
 mod obstacles;
+mod set_aside;
 mod transfers;
 
 use bytes::Bytes;
@@ -92,6 +94,7 @@ fn head(store: &Store<MemoryEngine>) -> SnapshotHead {
         cluster_version: store.cluster_version(),
         bundles: store.bundles(),
         counted: 0,
+        entry_checksums: Bytes::new(),
     }
 }
 

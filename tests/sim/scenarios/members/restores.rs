@@ -6,7 +6,9 @@ use crate::trace::Trace;
 use crate::world::World;
 use crate::world::disk::SimDisk;
 use crate::world::node::BOOT_WAIT;
-use crate::world::params::Params;
+use crate::world::node::snapshots::SET_ASIDE;
+use crate::world::old_members::OLD_MEMBERS;
+use crate::world::params::{FEW_CHECKSUMS, NodeRoles, Params};
 use crate::world::requests::put;
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::NodeId;
@@ -17,6 +19,7 @@ use paxos_ssh_server::node::state::events::Event;
 use std::time::Duration;
 
 const SEEDS: u64 = 30;
+const FORKS_PER_SEED: u64 = 12;
 
 const WITNESS: NodeId = NodeId(1);
 const RESTORED: NodeId = NodeId(2);
@@ -200,13 +203,71 @@ pub fn a_quorum_that_was_forming_cannot_complete_with_a_lost_vote(runner: &Runne
     runner.for_each_seed(SEEDS, a_forming_quorum);
 }
 
-pub fn two_histories(seed: u64, trace: &Trace) {
-    let mut world = World::new(seed, Params::fault_free([3, 5][(seed % 2) as usize]), trace);
-    world.run_until_stable_leader();
+/// Returns parameters with frequent snapshots. In half of the seeds, the nodes keep few checksums.
+fn with_snapshots(seed: u64, sizes: [u64; 2]) -> Params {
+    let params =
+        Params { snapshot_after: 4 << 10, ..Params::fault_free(sizes[(seed % 2) as usize]) };
+    if seed % 4 < 2 { params } else { Params { checksums_kept: FEW_CHECKSUMS, ..params } }
+}
+
+fn two_histories(seed: u64, trace: &Trace) {
+    let mut world = World::new(seed, with_snapshots(seed, [3, 5]), trace);
+    world.run_until_version_raised();
     world.check_second_history();
     assert_eq!(world.stats.faults.get("second history"), Some(&1), "no second history arose");
 }
 
+/// Runs several forks, because only some have their snapshots where a given mistake shows.
+pub fn several_forks(seed: u64, trace: &Trace) {
+    for fork in 0..FORKS_PER_SEED {
+        two_histories(seed.wrapping_mul(FORKS_PER_SEED).wrapping_add(fork), trace);
+    }
+}
+
 pub fn only_one_of_two_histories_is_served(runner: &Runner) {
-    runner.for_each_seed(2 * SEEDS, two_histories);
+    runner.for_each_seed(SEEDS / 2, several_forks);
+}
+
+/// A cluster grows from one acceptor to three, or from three to five. Then a quorum of the old
+/// acceptors is restored from before that.
+pub fn old_members(seed: u64, trace: &Trace) {
+    let mut params = Params { window: 16, ..with_snapshots(seed, [1, 3]) };
+    params.roles.extend([NodeRoles::CLIENT; 2]);
+    let mut world = World::new(seed, params, trace);
+    world.run_until_version_raised();
+    world.check_old_members();
+    assert_eq!(world.stats.faults.get(OLD_MEMBERS), Some(&1), "the cluster did not grow");
+}
+
+pub fn a_copy_from_before_the_cluster_grew_serves_nothing_old(runner: &Runner) {
+    runner.for_each_seed(2 * SEEDS, old_members);
+}
+
+/// A node misses far more entries than its peers keep checksums for. It must catch up by itself,
+/// also if the quorum needs it, and no node may report a second history.
+pub fn a_long_absence(seed: u64, trace: &Trace) {
+    let params = Params { checksums_kept: FEW_CHECKSUMS, ..with_snapshots(seed, [3, 3]) };
+    let mut world = World::new(seed, params, trace);
+    world.run_until_version_raised();
+    world.write_at(LAGGARD, put("before", "the absence")).expect("all nodes are running");
+    world.run_for(2 * OBSERVATION);
+    stop(&mut world, LAGGARD);
+    for _ in 0..200 {
+        world.write_at(WITNESS, put("acknowledged", "")).expect("two of three nodes are a quorum");
+    }
+    world.run_for(OBSERVATION);
+    if seed % 2 == 0 {
+        stop(&mut world, RESTORED);
+    }
+    if seed % 4 < 2 {
+        world.nodes.get_mut(&LAGGARD).unwrap().doubts.risk = Some(RollbackRisk::Boot);
+    }
+    assert!(world.start(LAGGARD));
+    world.run_for(BOOT_WAIT);
+    assert_has_write(&mut world, LAGGARD);
+    assert_eq!(world.stats.faults.get(SET_ASIDE), Some(&1), "[histories] one copy is needed");
+}
+
+pub fn a_long_absence_is_no_second_history(runner: &Runner) {
+    runner.for_each_seed(SEEDS, a_long_absence);
 }

@@ -93,10 +93,11 @@ pub struct SimNode {
     pub id: NodeId,
     pub disk: SimDisk,
     settings: LogSettings,
-    /// The minimum bytes of log entries between two snapshots. This field and the next two are
+    /// The minimum bytes of log entries between two snapshots. This field and the next three are
     /// copied from [`Params`].
     snapshot_after: u64,
     snapshot_chunk_bytes: usize,
+    checksums_kept: u64,
     large_stores: bool,
     speed: CpuSpeed,
     /// The node's voter identity in the initial configuration.
@@ -167,6 +168,7 @@ impl SimNode {
             settings: LogSettings { segment_bytes: params.segment_bytes },
             snapshot_after: params.snapshot_after,
             snapshot_chunk_bytes: params.snapshot_chunk_bytes,
+            checksums_kept: params.checksums_kept,
             large_stores: params.large_stores,
             speed: params.speed,
             generation,
@@ -289,6 +291,7 @@ impl SimNode {
         };
         let driver = self.driver.insert(Driver::new(parts).map_err(StartError::Store)?);
         driver.distrust_log(self.doubts, BOOT_WAIT);
+        driver.set_checksums_kept(self.checksums_kept);
         if self.large_stores {
             // With a threshold of 0 bytes, every store counts as large.
             driver.set_large_store(0);

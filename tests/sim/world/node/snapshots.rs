@@ -1,7 +1,7 @@
 //! Runs each node's snapshot worker, the thread that writes, loads and sends snapshots. Each of its
 //! steps is a separate simulation event, so a crash can occur between any two steps.
 
-use crate::checks::Machine;
+use crate::checks::{Machine, violated};
 use crate::scenarios::storage::damaged_memory::{CORRUPTED_VALUE, is_damaged};
 use crate::world::node::{ProcessId, SNAPSHOT_DIRECTORY};
 use crate::world::{Action, World};
@@ -20,6 +20,9 @@ const CHUNKS_PER_SECOND: u64 = 32;
 /// The interval at which an idle worker wakes up, as in production.
 const WAKE_INTERVAL_MICROS: u64 = 10_000_000;
 
+/// The name under which the statistics count a node that sets its log and store aside.
+pub const SET_ASIDE: &str = "data set aside";
+
 /// Parses a snapshot's last slot from its file name.
 pub fn snapshot_slot(file: &Path) -> Option<Slot> {
     let is_snapshot = file.extension().is_some_and(|extension| extension == "snapshot");
@@ -32,6 +35,13 @@ pub fn snapshot_path(slot: Slot) -> PathBuf {
 }
 
 impl World {
+    /// Returns the contents of the store that a machine has durably set aside, if any.
+    pub fn set_aside_store(&self, machine: Machine) -> Option<Vec<u8>> {
+        let disk = &self.nodes[&machine].disk;
+        let files = disk.durable_files(Path::new(SNAPSHOT_DIRECTORY));
+        disk.contents(files.iter().find(|file| file.extension() == Some("backup".as_ref()))?)
+    }
+
     /// Schedules the worker's next step, if it has work to do.
     pub fn schedule_snapshot_work(&mut self, machine: Machine) {
         let node = &self.nodes[&machine];
@@ -81,6 +91,12 @@ impl World {
         if let Some(event) = worker.step(now + node.snapshot_clock_offset) {
             if let SnapshotEvent::Taken { slot, .. } = event {
                 self.check_taken_snapshot(machine, slot);
+            }
+            if let SnapshotEvent::SetAside(_) = event {
+                *self.stats.faults.entry(SET_ASIDE).or_default() += 1;
+                if self.is_intact() && !self.params.has_few_checksums() {
+                    violated("histories", &format!("{machine} has lost the means to compare"));
+                }
             }
             if let SnapshotEvent::Loaded(loaded) = &event
                 && let Some(store) = &loaded.store

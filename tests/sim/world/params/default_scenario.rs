@@ -87,6 +87,9 @@ const COPIES_PER_MILLE: u64 = 200;
 /// The probability of `FinalTest::SecondHistory`, if the other parameters allow it.
 const SECOND_HISTORY_PER_MILLE: u64 = 600;
 
+/// The probability that a lagging node soon cannot be compared with its peers.
+const FEW_CHECKSUMS_PER_MILLE: u64 = 250;
+
 impl Params {
     /// Returns the parameters for `seed`. The search for deliberate bugs (`--hunt`) uses them too.
     pub fn for_default_scenario(seed: u64) -> Params {
@@ -119,6 +122,9 @@ impl Params {
         let is_quick = self.large_value_every.is_none() && self.slow_disks.is_empty();
         if is_quick && random.per_mille(SECOND_HISTORY_PER_MILLE) {
             self.final_tests.push(FinalTest::SecondHistory);
+        }
+        if random.per_mille(FEW_CHECKSUMS_PER_MILLE) {
+            self.checksums_kept = super::FEW_CHECKSUMS;
         }
     }
 

@@ -10,11 +10,15 @@ use crate::world::faults::FaultKind;
 use crate::world::faults::episodes::Episode;
 use crate::world::final_tests::FinalTest;
 use paxos_ssh_interface::wire::build::CLUSTER_VERSIONS;
+use paxos_ssh_server::node::rollback::history::CHECKSUMS_KEPT;
 use paxos_ssh_server::node::snapshots::schedule::SNAPSHOT_AFTER;
 use std::collections::BTreeMap;
 
 /// The newest cluster version. Most random simulations and scripted scenarios use it.
 pub const NEWEST_VERSION: u16 = CLUSTER_VERSIONS.1;
+
+/// A value of `Params::checksums_kept` that a short absence exceeds.
+pub const FEW_CHECKSUMS: u64 = 12;
 
 /// A segment size that fits three records of the maximum size.
 pub const LARGE_VALUE_SEGMENT_BYTES: u64 = 4 << 20;
@@ -147,6 +151,9 @@ pub struct Params {
     pub snapshot_after: u64,
     /// The approximate size of the chunks in which snapshots are written and sent.
     pub snapshot_chunk_bytes: usize,
+    /// How many checksums of entries a node keeps before a snapshot. A node that is further behind
+    /// cannot be compared.
+    pub checksums_kept: u64,
     /// Whether stores count as large, in which case a node frees its store before it loads a peer's
     /// snapshot.
     pub large_stores: bool,
@@ -179,6 +186,11 @@ pub struct Params {
 }
 
 impl Params {
+    /// Returns whether the nodes keep so few checksums that they may be unable to compare.
+    pub fn has_few_checksums(&self) -> bool {
+        self.checksums_kept < CHECKSUMS_KEPT
+    }
+
     /// Returns parameters without faults or clients, in which every node has all roles.
     pub fn fault_free(nodes: u64) -> Params {
         let majority = nodes as u16 / 2 + 1;
@@ -208,6 +220,7 @@ impl Params {
             store_limit: None,
             snapshot_after: SNAPSHOT_AFTER,
             snapshot_chunk_bytes: 1 << 20,
+            checksums_kept: CHECKSUMS_KEPT,
             large_stores: false,
             batch_max_micros: 100,
             large_value_every: None,

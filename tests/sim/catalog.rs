@@ -59,6 +59,7 @@ pub const SCENARIOS: &[Scenario] = named![
     health::probes::slow_writes_are_reported_for_every_role,
     health::probes::probes_write_nothing_in_an_idle_cluster,
     health::probes::a_learner_probes_only_after_its_health_was_requested,
+    health::stalled_leader::a_leader_that_chooses_nothing_reports_that_it_does_not_serve,
     health::generated::generated_faults,
     links::laggard::a_lagging_node_catches_up_while_others_write,
     links::laggard::a_node_that_has_caught_up_keeps_up,

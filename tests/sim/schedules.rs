@@ -4,7 +4,7 @@
 //! a request twice. `--hunt` runs a bug's schedules first. They also run as normal tests.
 
 use crate::scenarios::elections::{bad_hub, full_votes, slow_disk};
-use crate::scenarios::health::loads;
+use crate::scenarios::health::{loads, stalled_leader};
 use crate::scenarios::links::{laggard, large_packets, lossy_links, slow_links, thin_line};
 use crate::scenarios::members::{addresses, changes, restores, survivors, voters};
 use crate::scenarios::requests::{
@@ -64,6 +64,7 @@ pub const ALL: &[(Schedule, &[Bug])] = &[
     ),
     (restores::a_long_absence, &[Bug::NothingSetAside]),
     (restores::old_members, &[Bug::NewerMembersIgnored]),
+    (stalled_leader::schedule, &[Bug::StallUnreported]),
     (addresses::schedule, &[Bug::NewAddressUnchecked]),
     (full_votes::schedule, &[Bug::OldVotesRefused]),
     (

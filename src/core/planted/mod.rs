@@ -415,5 +415,7 @@ mod switch {
         NothingSetAside = "nothing-set-aside",
         /// A node trusts the members in its own log, although a peer announces newer ones.
         NewerMembersIgnored = "newer-members-ignored",
+        /// A leader that gets nothing chosen does not report that it serves no requests.
+        StallUnreported = "stall-unreported",
     }
 }

@@ -154,7 +154,11 @@ fn caught_up(status: &NodeStatus) -> Check {
 
 fn leader(status: &NodeStatus) -> Check {
     if let Some(
-        cause @ (Unready::Stuck | Unready::LeaderStuck | Unready::NoStore | Unready::ReadsFail(_)),
+        cause @ (Unready::Stuck
+        | Unready::Stalled(_)
+        | Unready::LeaderStuck
+        | Unready::NoStore
+        | Unready::ReadsFail(_)),
     ) = status.unready
         && status.has_quorum()
     {

@@ -39,7 +39,12 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
             status.add_problem(&Unready::Raising.to_string(), next);
         }
         self.evidence().report_slow_service(&mut status);
-        if self.readiness.reads_fail().is_some() {
+        if let Some(stall) = self.readiness.stall() {
+            let next =
+                "check the acceptors' disks and links; if they are healthy, restart this node";
+            status.add_problem(&stall.to_string(), next);
+        }
+        if self.requests_fail() {
             status.stop_serving();
         }
         self.report_rollback(&mut status);
@@ -50,6 +55,10 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
         let is_current = status.leader.is_some() && unready.is_none() && !self.node.lacks_entries();
         let time = if is_current { self.proposals.arrivals.latest() } else { None };
         NodeStatus { durable, autopilot, unready, placement, time, ..status }
+    }
+
+    fn requests_fail(&self) -> bool {
+        self.readiness.reads_fail().or(self.readiness.stall()).is_some()
     }
 
     fn evidence(&self) -> Evidence<'_, W, P> {
@@ -63,8 +72,7 @@ impl<L: Log, P: Peers, W: World> Driver<L, P, W> {
     pub(crate) fn is_shown_by(&self, status: &NodeStatus) -> bool {
         status.applied == self.applied()
             && status.unready == self.readiness.unready()
-            && (status.fails_with_leader == self.readiness.reads_fail().is_some()
-                || !status.has_quorum())
+            && (status.fails_with_leader == self.requests_fail() || !status.has_quorum())
             && status.placement == self.reasons.report
     }
 

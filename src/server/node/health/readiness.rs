@@ -23,6 +23,9 @@ use std::time::Duration;
 /// A node becomes unready if its lag reaches [`LAGS_AFTER`] and then stays that high for this long.
 const LATE_FOR: Duration = Duration::from_secs(2);
 
+/// A leader is stalled if none of its proposals has been chosen for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(10);
+
 /// The reason why a node cannot serve reads even though it knows the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unready {
@@ -34,6 +37,8 @@ pub enum Unready {
     Behind(u64),
     /// The node is the leader, and cannot deliver a batch to a quorum.
     Stuck,
+    /// The node is the leader, and none of its proposals has been chosen for this many seconds.
+    Stalled(u64),
     /// The node's leader cannot deliver a batch to a quorum.
     LeaderStuck,
     /// The node has no store, and cannot use the store of any peer. Each peer that has a store is
@@ -54,6 +59,9 @@ impl fmt::Display for Unready {
             Unready::Behind(seconds) => write!(f, "this node is {seconds} s behind the others"),
             Unready::Stuck => {
                 f.write_str("this node is the leader, but its large messages do not reach a quorum")
+            }
+            Unready::Stalled(seconds) => {
+                write!(f, "this node is the leader, but has committed nothing for {seconds} s")
             }
             Unready::LeaderStuck => {
                 f.write_str("the leader's large messages do not reach a quorum")
@@ -79,6 +87,10 @@ pub(crate) struct Readiness {
     late_since: Option<Duration>,
     /// Set while reads fail, even if `unready` names another cause.
     reads_fail: Option<Unready>,
+    /// While this node leads and has proposals in flight: its last chosen slot, and since when it
+    /// has waited for the next one.
+    awaits_choice: Option<(Slot, Duration)>,
+    stall: Option<Unready>,
     unready: Option<Unready>,
 }
 
@@ -90,6 +102,8 @@ impl Readiness {
             has_caught_up: false,
             late_since: None,
             reads_fail: None,
+            awaits_choice: None,
+            stall: None,
             unready: Some(Unready::Starting),
         }
     }
@@ -102,6 +116,12 @@ impl Readiness {
     /// serves no requests, even if it has a leader.
     pub(crate) fn reads_fail(&self) -> Option<Unready> {
         self.reads_fail
+    }
+
+    /// Returns `Unready::Stalled` while this node leads and gets nothing chosen, whatever the
+    /// cause. The node then reports that it serves no requests, even if reads succeed.
+    pub(crate) fn stall(&self) -> Option<Unready> {
+        self.stall
     }
 
     /// Returns whether this node lags or its reads fail, so that its watches may miss changes.
@@ -146,9 +166,20 @@ impl Readiness {
             }
             _ => None,
         };
+        let waiting = self.awaits_choice.filter(|(chosen, _)| *chosen == status.chosen);
+        self.awaits_choice =
+            (status.in_flight > 0).then(|| waiting.unwrap_or((status.chosen, now)));
+        let waited = self.awaits_choice.map(|(_, since)| now.saturating_sub(since));
+        let stalled =
+            waited.filter(|waited| *waited >= STALLED_AFTER && !planted!(StallUnreported));
+        self.stall = stalled.map(|waited| Unready::Stalled(waited.as_secs()));
+
         let raising = (!node.applied.is_raised()).then_some(Unready::Raising);
-        self.unready =
-            obstacle(node, network).or_else(|| self.evaluate(now)).or(raising).or(self.reads_fail);
+        self.unready = obstacle(node, network)
+            .or_else(|| self.evaluate(now))
+            .or(raising)
+            .or(self.reads_fail)
+            .or(self.stall);
     }
 
     fn update(&mut self, now: Duration, reached: Slot, newest: Slot, has_leader: bool) {

@@ -11,3 +11,4 @@ pub mod generated;
 pub mod loads;
 pub mod partial_failures;
 pub mod probes;
+pub mod stalled_leader;

@@ -15,8 +15,8 @@ pub mod partitions;
 
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_core::paxos::lanes::BulkLane;
-use paxos_ssh_core::paxos::message::Message;
 use paxos_ssh_core::paxos::message::Statement::Fetched;
+use paxos_ssh_core::paxos::message::{Message, Pledge};
 use paxos_ssh_interface::transport::settings::{Settings, WINDOW_BYTES};
 use paxos_ssh_server::formats::peer::envelope::PeerMessage;
 use paxos_ssh_server::network::Lane;
@@ -75,6 +75,8 @@ pub struct Network {
     pub loses_large_packets: BTreeSet<Link>,
     /// The nodes whose requests to fetch log entries get no response.
     pub withholds_log_from: BTreeSet<NodeId>,
+    /// A node that receives no votes, although its heartbeats are acknowledged.
+    pub loses_votes_for: Option<NodeId>,
     /// A node that is not told when a message from a peer has partly arrived.
     pub hides_bytes_from: Option<NodeId>,
     /// Message counters for the statistics.
@@ -116,9 +118,14 @@ impl Network {
             Some(PeerMessage::Paxos(Message::Statement(Fetched { .. })))
         );
         let is_withheld = is_fetched && self.withholds_log_from.contains(&link.1);
+        let is_lost_vote = self.loses_votes_for == Some(link.1)
+            && matches!(
+                outgoing.message,
+                Some(PeerMessage::Paxos(Message::Pledge(Pledge::Accepted { .. })))
+            );
         let is_too_large =
             outgoing.lane != Lane::Consensus && self.loses_large_packets.contains(&link);
-        if self.cuts.contains_key(&link) || is_withheld || is_too_large {
+        if self.cuts.contains_key(&link) || is_withheld || is_lost_vote || is_too_large {
             self.lost += 1;
             return Delivery::Lost;
         }

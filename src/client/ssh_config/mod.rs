@@ -454,7 +454,7 @@ impl SshConfig {
 
 /// Returns the keys that `ssh` tries by default, starting with those that have a certificate.
 fn default_keys() -> Vec<PathBuf> {
-    let kinds = ["ed25519", "ecdsa", "ed25519_sk", "ecdsa_sk", "rsa"];
+    let kinds = ["ed25519", "ecdsa", "ed25519_sk", "ecdsa_sk", "rsa", "mldsa44_ed25519"];
     let mut keys = kinds.map(|kind| home_path::resolved(&format!("~/.ssh/id_{kind}"))).to_vec();
     let is_certified = |key: &Path| with_suffix(key, "-cert.pub").is_file();
     keys.retain(|key| key.is_file() || is_certified(key));

@@ -19,6 +19,7 @@ use super::{Checker, NodeSpec};
 use crate::host::Layout;
 use paxos_ssh_interface::transport::pki::certify::PublicKey;
 use paxos_ssh_interface::transport::pki::identity::is_person_name;
+use paxos_ssh_interface::transport::pki::key_types::PERSON_KEYS;
 use paxos_ssh_interface::transport::pki::logins::{
     CaPrincipal, NONE, is_own_principal, is_verifiable,
 };
@@ -270,13 +271,11 @@ impl Checker {
         match (PublicKey::from_openssh(&bare), bare.split(' ').next().unwrap_or_default()) {
             (Ok(key), _) if is_verifiable(&key) => return Some(key),
             (_, kind @ ("ssh-rsa" | "ssh-dss")) => {
-                let wanted = "Ed25519 or ECDSA, because nodes cannot verify other key types; \
-                    instead, let these users log in to the hosts, and grant them permissions with \
-                    paxos_accounts";
-                self.invalid(at, what, kind.to_owned(), wanted);
+                self.invalid(at, what, kind.to_owned(), PERSON_KEYS);
             }
             _ => {
-                let wanted = "the line from the CA's .pub file, with an Ed25519 or ECDSA key";
+                let wanted = "the line from the CA's .pub file, with an Ed25519, ECDSA, ML-DSA or \
+                    RSA key";
                 self.invalid(at, what, "something else".to_owned(), wanted);
             }
         }

@@ -52,12 +52,13 @@ impl ConfigFiles {
 /// The name of the operator's ssh_config.
 const CONFIG: &str = "ssh_config";
 
-/// The key types that nodes accept: Ed25519 and ECDSA, also in certificates and on security keys.
-/// `ssh` must offer no others, because a node closes the connection if it cannot parse a key.
+/// The key types that nodes accept, also in certificates and on security keys. The first pattern
+/// includes ML-DSA. `ssh` must offer no others, because a node closes the connection if it cannot
+/// parse a key.
 ///
 /// These are patterns, because `ssh` rejects a name that it does not know. For the same reason, the
 /// option is written with its older name, which every version accepts.
-const KEY_TYPES: &str = "*ssh-ed25519*,*ecdsa-sha2-*";
+const KEY_TYPES: &str = "*ssh-*ed25519*,*ecdsa-sha2-*,rsa-sha2-*";
 
 impl ClusterKeys {
     /// Returns the files of a person in the keys directory.

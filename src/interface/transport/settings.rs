@@ -5,7 +5,8 @@
 //! a dead peer, and delay each OpenSSH login by a second.
 
 use super::pki::identity::NodeKeys;
-use russh::keys::ssh_key::{Algorithm, EcdsaCurve};
+use super::pki::key_types::PERSON_SIGNATURES;
+use russh::keys::ssh_key::Algorithm;
 use russh::{
     MethodKind, MethodSet, Preferred, SshId, cipher, client, compression, kex, mac, server,
 };
@@ -147,23 +148,6 @@ fn inactivity(keepalive: Duration, keepalive_max: usize) -> Duration {
     keepalive * u32::try_from(keepalive_max + 2).unwrap_or(u32::MAX)
 }
 
-fn ecdsa(curve: EcdsaCurve) -> Algorithm {
-    Algorithm::Ecdsa { curve }
-}
-
-/// Returns the key algorithms for users: Ed25519, ECDSA, and their FIDO variants. RSA and DSA are
-/// not allowed.
-pub(super) fn people_keys() -> Vec<Algorithm> {
-    vec![
-        Algorithm::Ed25519,
-        ecdsa(EcdsaCurve::NistP256),
-        ecdsa(EcdsaCurve::NistP384),
-        ecdsa(EcdsaCurve::NistP521),
-        Algorithm::SkEd25519,
-        Algorithm::SkEcdsaSha2NistP256,
-    ]
-}
-
 /// The key exchange algorithms: a post-quantum algorithm first, and then widely supported ones. The
 /// last four entries are extension markers. They let clients learn which signature algorithms are
 /// accepted, and enable strict key exchange, which stops an attacker from deleting messages at the
@@ -232,7 +216,7 @@ impl Settings {
         // bytes it buffers, but data that has moved into this shared queue is not covered by those
         // limits.
         config.event_buffer_size = 16;
-        config.preferred = preferred(people_keys(), Vec::new());
+        config.preferred = preferred(PERSON_SIGNATURES.to_vec(), Vec::new());
         config.max_auth_attempts = self.auth_attempts_max + ATTEMPTS_WITHOUT_KEY;
         // Disable russh's own timers. The kernel detects dead clients (see `keepalive.rs`), and the
         // login has a separate deadline.

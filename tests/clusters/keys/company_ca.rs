@@ -178,14 +178,30 @@ fn revoke_accepts_an_external_certificate_but_not_one_of_another_cluster() {
 }
 
 #[test]
-fn a_plan_refuses_a_ca_of_the_cluster_and_one_that_nodes_cannot_verify() {
+fn an_rsa_ca_signs_an_rsa_key_which_works_until_it_is_revoked() {
+    let _permit = permit::ordinary();
+    let cluster = cluster_with_ca();
+    sh(&cluster, "for key in rsa bob; do ssh-keygen -q -t rsa -b 2048 -N '' -f $key; done")
+        .expect(0);
+    set_ca(&cluster, "rsa.pub");
+    cluster.deploy().expect(0);
+    let put = "ssh -F own -o BatchMode=yes -o IdentitiesOnly=yes -i bob node1 paxos put app/k v";
+    sh(&cluster, "ssh-keygen -q -s rsa -t rsa-sha2-256 -I bob -n writer bob.pub").expect(0);
+    sh(&cluster, put).expect(0);
+    let key = cluster.path("bob.pub").display().to_string();
+    cluster.keys(&["revoke", &key]).expect(0);
+    sh(&cluster, put).expect(255);
+}
+
+#[test]
+fn a_plan_refuses_a_ca_of_the_cluster_and_one_that_nodes_do_not_accept() {
     let _permit = permit::ordinary();
     let cluster = one_node();
-    sh(&cluster, "ssh-keygen -q -t rsa -b 2048 -N '' -f rsa").expect(0);
+    sh(&cluster, "ssh-keygen -q -t rsa -b 1024 -N '' -f rsa").expect(0);
     let root = cluster.directory("node1").join("keys/root.pub").display().to_string();
-    // An RSA key, a private key, and the cluster's own root key.
+    // A short RSA key, a private key, and the cluster's own root key.
     for (file, reason) in
-        [("rsa.pub", "paxos_accounts"), ("rsa", "something else"), (&root, "of this cluster")]
+        [("rsa.pub", "2,048 to 8,192 bits"), ("rsa", "something else"), (&root, "of this cluster")]
     {
         set_ca(&cluster, file);
         let refusal = cluster.ctl(&["plan"]);

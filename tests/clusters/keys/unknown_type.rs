@@ -28,7 +28,7 @@ fn the_log_explains_a_key_that_cannot_be_parsed() {
     let _permit = permit::ordinary();
     let cluster = one_node();
     let node = SshConfig::load(&cluster.ssh_config()).unwrap().node("node1", None).unwrap();
-    // russh cannot send a type such as `ssh-mldsa44-ed25519`, so send a malformed certificate.
+    // russh cannot send an unknown type whose name has no domain, so send a malformed certificate.
     let name = AlgorithmName::new("ssh-ed25519-cert-v01@openssh.com").unwrap();
     let key = OpaquePublicKey::new(vec![7; 32], Algorithm::Other(name));
     let key = PublicKey::from(KeyData::Other(key));

@@ -102,8 +102,7 @@ fn a_client_and_the_nodes_of_different_clusters_reject_each_other() {
     assert!(text(&refused.stderr).contains("no node accepts this key"), "{refused:?}");
 }
 
-/// The nodes accept only the key `id`. The key `other` is unknown to them, and `rsa` is of an
-/// unsupported type.
+/// The nodes accept only the key `id`. The key `other` is unknown to them, and `rsa` is too short.
 #[test]
 fn key_files_and_agents_are_both_tried_and_unusable_keys_are_skipped() {
     let nodes = SshNodes::start();
@@ -114,7 +113,7 @@ fn key_files_and_agents_are_both_tried_and_unusable_keys_are_skipped() {
     let without_keys = lines.collect::<Vec<_>>().join("\n");
     write_private_key(&home.join("other"), &new_key("other").unwrap()).unwrap();
     let mut keygen = Command::new("ssh-keygen");
-    keygen.args(["-q", "-N", "", "-t", "rsa", "-b", "2048", "-f"]).arg(home.join("rsa"));
+    keygen.args(["-q", "-N", "", "-t", "rsa", "-b", "1024", "-f"]).arg(home.join("rsa"));
     assert!(keygen.status().unwrap().success());
     let wrong_agent = SshAgent::with_key(&home.join("other"));
     let no_agent = home.join("gone");

@@ -12,6 +12,7 @@ use paxos_ssh_interface::transport::pki::certify::{PersonGrant, Validity};
 use paxos_ssh_interface::transport::pki::identity::{
     ListedKey, PeerExpiry, Principal, Refusal, Trust,
 };
+use paxos_ssh_interface::transport::pki::logins::CaPrincipal;
 use paxos_ssh_interface::transport::pki::trust_bundle::Revocation;
 use russh::keys::ssh_key::EcdsaCurve;
 use russh::keys::ssh_key::certificate::{Builder, CertType};
@@ -356,34 +357,50 @@ fn nodes_must_have_ed25519_keys() {
     assert!(matches!(result, Err(Refusal::Algorithm { .. })));
 }
 
-/// Uses OpenSSH to create the RSA key and certificates, because our SSH library is built without
-/// RSA.
 #[test]
-fn rsa_is_refused_as_ca_and_as_key() {
+fn rsa_is_accepted_for_users_and_cas_unless_the_key_is_short_or_the_ca_signs_with_sha_1() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    ssh_keygen(&["-q", "-t", "rsa", "-b", "2048", "-N", "", "-f"], &[&path("rsa")]);
-    let rsa = fs::read_to_string(path("rsa.pub")).unwrap();
-    let rsa = PublicKey::from_openssh(rsa.trim()).unwrap();
+    let read = |name: &str| fs::read_to_string(path(name)).unwrap();
+    let public = |name: &str| PublicKey::from_openssh(read(&format!("{name}.pub")).trim()).unwrap();
+    for bits in ["1024", "2048"] {
+        ssh_keygen(&["-q", "-t", "rsa", "-b", bits, "-N", "", "-f"], &[&path(bits)]);
+    }
     let cas = TestCas::new();
-    let listed =
-        ListedKey { name: "bob".to_owned(), rights: "read".parse().unwrap(), key: rsa.clone() };
-    let trust = Trust::from_bundle(cas.bundle(), vec![listed]);
-    let result = trust.accept_key(&rsa, localhost(), now());
-    assert!(matches!(result, Err(Refusal::Algorithm { .. })), "{result:?}");
+    let check = |result: Result<Principal, Refusal>, fault: &str| match result {
+        Ok(_) => assert_eq!(fault, ""),
+        Err(refusal) => {
+            assert!(matches!(refusal, Refusal::Algorithm { .. }), "{refusal}");
+            assert!(!fault.is_empty() && refusal.to_string().contains(fault), "{refusal}");
+        }
+    };
 
-    // Make the RSA key the operator CA, and sign a certificate with it.
-    let mut bundle = cas.bundle();
-    bundle.ca_keys[2].key = rsa;
-    fs::write(path("alice.pub"), certify::public_line(new_key().public_key())).unwrap();
-    let principals = "person:local:alice,right:local:admin";
-    ssh_keygen(&["-q", "-I", "alice", "-n", principals, "-s"], &[&path("rsa"), &path("alice.pub")]);
-    let alice = fs::read_to_string(path("alice-cert.pub")).unwrap();
-    let alice = Certificate::from_openssh(alice.trim()).unwrap();
-    let trust = Trust::from_bundle(bundle, Vec::new());
-    let result = trust.accept_certificate(&alice, localhost(), SystemTime::now());
-    let refused = matches!(result, Err(Refusal::Algorithm { .. } | Refusal::BadSignature(_)));
-    assert!(refused, "{result:?}");
+    for (bits, fault) in [("2048", ""), ("1024", "1024 bits")] {
+        let rights = "read".parse().unwrap();
+        let listed = ListedKey { name: "bob".to_owned(), rights, key: public(bits) };
+        let trust = Trust::from_bundle(cas.bundle(), vec![listed]);
+        check(trust.accept_key(&public(bits), localhost(), now()), fault);
+    }
+
+    for (ca, signature, user, fault) in [
+        ("2048", "rsa-sha2-512", "2048", ""),
+        ("2048", "rsa-sha2-256", "2048", ""),
+        ("2048", "ssh-rsa", "2048", "SHA-1"),
+        ("1024", "rsa-sha2-512", "2048", "the CA of"),
+        ("2048", "rsa-sha2-512", "1024", "the key of"),
+    ] {
+        let flags = ["-q", "-I", "bob", "-n", "reader", "-t", signature, "-s"];
+        ssh_keygen(&flags, &[&path(ca), &path(&format!("{user}.pub"))]);
+        let certificate = Certificate::from_openssh(read(&format!("{user}-cert.pub")).trim());
+        let listed = CaPrincipal {
+            ca: "co".to_owned(),
+            principal: "reader".to_owned(),
+            rights: "read".parse().unwrap(),
+            key: public(ca),
+        };
+        let trust = cas.trust().with_user_cas(vec![listed]);
+        check(trust.accept_certificate(&certificate.unwrap(), localhost(), now()), fault);
+    }
 }
 
 #[test]

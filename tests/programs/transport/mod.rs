@@ -11,6 +11,7 @@ mod breaks;
 mod call_backs;
 pub mod fixtures;
 mod gossip;
+mod key_types;
 mod limits;
 mod listener;
 mod openssh;

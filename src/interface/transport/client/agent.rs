@@ -9,7 +9,7 @@ use super::callbacks::Callbacks;
 use super::{DialError, USER, auth_result};
 use crate::transport::agent_messages::{REQUEST_IDENTITIES, RESPONSE_BYTES_MAX, listed_keys};
 use crate::transport::pki::checks::FORCE_COMMAND;
-use crate::transport::settings::people_keys;
+use crate::transport::pki::key_types::{PERSON_KEYS, RSA_HASH, check_person_key};
 use russh::client::Handle;
 use russh::keys::agent::AgentIdentity;
 use russh::keys::agent::client::AgentClient;
@@ -43,7 +43,14 @@ impl Agent {
         stream.read_exact(&mut response).await?;
         let keys =
             listed_keys(&response).ok_or_else(|| io::Error::other("it did not list its keys"))?;
-        let held = keys.iter().filter_map(|key| usable_identity(key)).collect();
+        let mut held: Vec<_> = keys.iter().filter_map(|key| usable_identity(key)).collect();
+        // Offer these types last. RSA keys are mostly meant for other servers, and would use up the
+        // attempts. A node of release 0.7.0 closes the connection if it is offered an ML-DSA key.
+        held.sort_by_key(|identity| match key_of(identity) {
+            KeyData::MlDsa44Ed25519(_) | KeyData::MlDsa87P384(_) => 2,
+            KeyData::Rsa(_) => 1,
+            _ => 0,
+        });
         Ok(Agent { client: AgentClient::connect(stream), held })
     }
 
@@ -84,7 +91,7 @@ fn usable_identity(bytes: &[u8]) -> Option<AgentIdentity> {
         Some(certificate) => AgentIdentity::Certificate { certificate, comment },
         None => AgentIdentity::PublicKey { key, comment },
     };
-    people_keys().contains(&key_of(&identity).algorithm()).then_some(identity)
+    check_person_key("the key", key_of(&identity)).is_ok().then_some(identity)
 }
 
 fn key_of(identity: &AgentIdentity) -> &KeyData {
@@ -134,12 +141,13 @@ pub(crate) async fn authenticate(
                 let offered = certificate.clone();
                 let sent_at = SystemTime::now();
                 let outcome =
-                    handle.authenticate_certificate_with(USER, offered, None, &mut agent).await;
+                    handle.authenticate_certificate_with(USER, offered, RSA_HASH, &mut agent).await;
                 (outcome, super::credentials::describe(&certificate, sent_at))
             }
             AgentIdentity::PublicKey { key, .. } => {
                 let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));
-                (handle.authenticate_publickey_with(USER, key, None, &mut agent).await, presented)
+                let login = handle.authenticate_publickey_with(USER, key, RSA_HASH, &mut agent);
+                (login.await, presented)
             }
         };
         let outcome = outcome.map_err(|e| failed(e.to_string()));
@@ -148,6 +156,5 @@ pub(crate) async fn authenticate(
             Err(error) => _ = first_error.get_or_insert(error),
         }
     }
-    Err(first_error
-        .unwrap_or_else(|| failed("it does not hold the key (Ed25519 or ECDSA)".to_string())))
+    Err(first_error.unwrap_or_else(|| failed(format!("it does not hold the key ({PERSON_KEYS})"))))
 }

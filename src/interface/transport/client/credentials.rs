@@ -10,6 +10,7 @@ use super::config_text::matches_patterns;
 use super::{ClientIdentity, HostCheck};
 use crate::advice::Advise;
 use crate::transport::pki::checks::FORCE_COMMAND;
+use crate::transport::pki::key_types::check_person_key;
 use crate::transport::pki::keyfiles::{PrivateKeyFault, read_private_key};
 use russh::keys::ssh_key::{Algorithm, Certificate, PrivateKey, PublicKey};
 use std::io;
@@ -17,8 +18,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The key types that the client can sign with, as shown in error messages.
-const SIGNING_KEY: &str = "Ed25519 or ECDSA key";
+/// A key that nodes accept and the client can sign with, as named in error messages.
+const SIGNING_KEY: &str = "login key";
 
 /// Why a client's credentials could not be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -130,12 +131,12 @@ pub fn load_identity(
             let key = Some(key.public_key().clone());
             Ok(ClientIdentity::Agent { socket, key, certificate })
         }
-        (Ok(key), _)
-            if !matches!(key.algorithm(), Algorithm::Ed25519 | Algorithm::Ecdsa { .. }) =>
-        {
+        (Ok(key), None) if is_on_token(&key.algorithm()) => {
             Err(malformed(SIGNING_KEY, path, &format!("it is {}", key.algorithm())))
         }
         (Ok(key), _) => {
+            check_person_key("the key", key.public_key().key_data())
+                .map_err(|refusal| malformed(SIGNING_KEY, path, &refusal))?;
             let key = Arc::new(key);
             Ok(match certificate {
                 Some(certificate) => ClientIdentity::Certificate { key, certificate },

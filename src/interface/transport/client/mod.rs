@@ -26,6 +26,7 @@ use super::RENEWAL_SUBSYSTEM;
 use super::settings::{Settings, WINDOW_BYTES};
 use super::socket::{Meter, Socket, SocketControl};
 use crate::command::show::escape::printable;
+use crate::transport::pki::key_types::RSA_HASH;
 use crate::transport::pki::live::{DialledHost, LiveTrust};
 use callbacks::{Callbacks, Shared};
 use channel::{RawChannel, STREAMED_BYTES_MAX, UNREAD_BYTES_MAX};
@@ -387,13 +388,13 @@ async fn authenticate(
         ClientIdentity::Certificate { key, certificate } => {
             let offered = (**certificate).clone();
             let sent_at = std::time::SystemTime::now();
-            let key = PrivateKeyWithHashAlg::new(key.clone(), None);
+            let key = PrivateKeyWithHashAlg::new(key.clone(), RSA_HASH);
             let outcome = handle.authenticate_openssh_cert(USER, key, offered).await;
             (outcome.map_err(broken)?, credentials::describe(certificate, sent_at))
         }
         ClientIdentity::Key(key) => {
             let presented = format!("the key {}", key.fingerprint(HashAlg::Sha256));
-            let key = PrivateKeyWithHashAlg::new(key.clone(), None);
+            let key = PrivateKeyWithHashAlg::new(key.clone(), RSA_HASH);
             (handle.authenticate_publickey_direct(USER, key).await.map_err(broken)?, presented)
         }
         ClientIdentity::Agent { socket, key, certificate } => {

@@ -8,53 +8,12 @@ use super::refusal::Refusal;
 use super::source::AddressList;
 use russh::keys::ssh_key::HashAlg;
 use russh::keys::ssh_key::certificate::CertType;
-use russh::keys::{Algorithm, Certificate, PublicKey};
+use russh::keys::{Certificate, PublicKey};
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 pub(super) const SOURCE_ADDRESS: &str = "source-address";
 pub(crate) const FORCE_COMMAND: &str = "force-command";
-
-/// Accepts the key algorithm for nodes. Only Ed25519 is allowed, so that there is only one
-/// algorithm to audit.
-pub(super) const NODE_ALGORITHMS: fn(&Algorithm) -> bool =
-    |algorithm| *algorithm == Algorithm::Ed25519;
-
-/// Accepts the key algorithms for users, including those of security keys and smart cards. RSA and
-/// DSA are not allowed.
-pub(super) const PERSON_ALGORITHMS: fn(&Algorithm) -> bool = |algorithm| {
-    matches!(
-        algorithm,
-        Algorithm::Ed25519
-            | Algorithm::Ecdsa { .. }
-            | Algorithm::SkEd25519
-            | Algorithm::SkEcdsaSha2NistP256
-    )
-};
-
-pub(super) fn check_algorithm(
-    what: &str,
-    algorithm: &Algorithm,
-    accepted: fn(&Algorithm) -> bool,
-) -> Result<(), Refusal> {
-    if accepted(algorithm) {
-        return Ok(());
-    }
-    Err(Refusal::Algorithm { what: what.to_owned(), algorithm: algorithm.to_string() })
-}
-
-/// Checks the two algorithms in a certificate. The certified key's algorithm must satisfy
-/// `accepted`. The CA's signature may use any of the `PERSON_ALGORITHMS`, because the CA's private
-/// key may be stored on a hardware security key.
-pub(super) fn check_algorithms(
-    certificate: &Certificate,
-    accepted: fn(&Algorithm) -> bool,
-) -> Result<(), Refusal> {
-    let what = |part: &str| format!("the {part} of certificate {:?}", certificate.key_id());
-    check_algorithm(&what("key"), &certificate.algorithm(), accepted)?;
-    let signature = certificate.signature().algorithm();
-    check_algorithm(&what("signature"), &signature, PERSON_ALGORITHMS)
-}
 
 /// Checks that one of `ca_keys` has signed the certificate. `role` and `cluster` are used only in
 /// the error message.

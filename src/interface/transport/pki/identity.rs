@@ -23,9 +23,9 @@
 
 use super::bundle::{self, CaRole};
 use super::checks::{
-    FORCE_COMMAND, NODE_ALGORITHMS, PERSON_ALGORITHMS, SOURCE_ADDRESS, check_algorithm,
-    check_algorithms, check_dates, check_options, check_signature, check_type,
+    FORCE_COMMAND, SOURCE_ADDRESS, check_dates, check_options, check_signature, check_type,
 };
+use super::key_types::{self, check_algorithms, check_node_key};
 use super::keyfiles::{load_bundle, load_root, read_optional};
 use super::logins::{self, ACCOUNTS, Accounts, CaPrincipal, USER_CAS};
 use super::rights::Rights;
@@ -155,7 +155,7 @@ pub fn accept_host(
     let key_id = certificate.key_id().to_owned();
     check_signature(certificate, ca_keys.iter(), "host", expected_principal)?;
     check_type(certificate, CertType::Host)?;
-    check_algorithms(certificate, NODE_ALGORITHMS)?;
+    check_algorithms(certificate, check_node_key)?;
     if let Some((option, _)) = certificate.critical_options().iter().next() {
         return Err(Refusal::CriticalOption { key_id, option: option.clone() });
     }
@@ -344,7 +344,7 @@ impl Trust {
         now: SystemTime,
     ) -> Result<Principal, Refusal> {
         self.check_issue(certificate, CaRole::Peer, CertType::User)?;
-        check_algorithms(certificate, NODE_ALGORITHMS)?;
+        check_algorithms(certificate, check_node_key)?;
         check_options(certificate, source, &[SOURCE_ADDRESS])?;
         let prefix = format!("node:{}:", self.cluster());
         let id = match certificate.valid_principals() {
@@ -368,7 +368,7 @@ impl Trust {
         now: SystemTime,
     ) -> Result<Principal, Refusal> {
         self.check_issue(certificate, CaRole::Operator, CertType::User)?;
-        check_algorithms(certificate, PERSON_ALGORITHMS)?;
+        check_algorithms(certificate, key_types::check_person_key)?;
         check_options(certificate, source, &[SOURCE_ADDRESS, FORCE_COMMAND])?;
         check_dates(certificate, now)?;
         let person = person_principal("", self.cluster());
@@ -418,7 +418,7 @@ impl Trust {
         check_type(certificate, CertType::User)?;
         self.check_key_revocation(certificate.public_key())?;
         self.check_key_revocation(certificate.signature_key())?;
-        check_algorithms(certificate, PERSON_ALGORITHMS)?;
+        check_algorithms(certificate, key_types::check_person_key)?;
         check_options(certificate, source, &[SOURCE_ADDRESS, FORCE_COMMAND])?;
         check_dates(certificate, now)?;
         let found = certificate.valid_principals();
@@ -456,7 +456,7 @@ impl Trust {
         now: SystemTime,
     ) -> Result<Principal, Refusal> {
         if let Some(listed) = self.people.get(key.key_data()) {
-            check_algorithm("the key", &key.algorithm(), PERSON_ALGORITHMS)?;
+            check_person_key(key)?;
             self.check_key_revocation(key.key_data())?;
             return Ok(Principal::Person {
                 name: listed.name.clone(),
@@ -591,5 +591,5 @@ impl ListedKey {
 /// # Errors
 /// Fails if the algorithm is not supported.
 pub fn check_person_key(key: &PublicKey) -> Result<(), Refusal> {
-    check_algorithm("the key", &key.algorithm(), PERSON_ALGORITHMS)
+    key_types::check_person_key("the key", key.key_data())
 }

@@ -5,7 +5,7 @@
 //! both files. Permissions must come only from these files, and never from claims in an external
 //! certificate. Nor may such a certificate ever identify a cluster member.
 
-use super::checks::{PERSON_ALGORITHMS, check_algorithm};
+use super::key_types::check_person_key;
 use super::rights::Rights;
 use crate::wire::client_request::PRINCIPAL_BYTES_MAX;
 use russh::keys::{Certificate, PublicKey};
@@ -142,9 +142,9 @@ pub fn is_company_user(certificate: &Certificate) -> bool {
     certificate.cert_type().is_user() && principals.any(|it| !is_own_principal(it))
 }
 
-/// Returns whether nodes can verify the signatures of this CA.
+/// Returns whether nodes accept a CA with a key of this type and size.
 pub fn is_verifiable(ca: &PublicKey) -> bool {
-    check_algorithm("the CA", &ca.algorithm(), PERSON_ALGORITHMS).is_ok()
+    check_person_key("the CA", ca.key_data()).is_ok()
 }
 
 /// Returns the user name for the Unix account with UID `user` on `node`.

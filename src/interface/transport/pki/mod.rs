@@ -5,10 +5,10 @@
 //!   its public types.
 //! * Storage: `keyfiles` reads a node's keys directory, and `node_key` rotates the node's key.
 //!   `no_follow` safely accesses a directory that another account can write to.
-//! * Verification: `identity` accepts or rejects a login, using `checks`, `rights`, `source` and
-//!   `refusal`. `logins` adds Unix accounts and external CAs. `delegation` lets a sidecar act for
-//!   its users. `diagnosis` explains why a key would be accepted or rejected. `revoked_names`
-//!   decides which certificates the revocation of a name covers.
+//! * Verification: `identity` accepts or rejects a login, using `checks`, `key_types`, `rights`,
+//!   `source` and `refusal`. `logins` adds Unix accounts and external CAs. `delegation` lets a
+//!   sidecar act for its users. `diagnosis` explains why a key would be accepted or rejected.
+//!   `revoked_names` decides which certificates the revocation of a name covers.
 //! * Rotation: `live` verifies open connections again after a change, and `revocations` ensures
 //!   that revocations only grow. A node reloads its files in the server's `network::keyring`.
 
@@ -19,6 +19,7 @@ pub mod checks;
 pub mod delegation;
 pub mod diagnosis;
 pub mod identity;
+pub mod key_types;
 pub mod keyfiles;
 pub mod live;
 pub mod logins;

@@ -107,12 +107,14 @@ pub enum Refusal {
     #[error("{0} is revoked; if that was not intended, issue a new key and certificate")]
     Revoked(String),
     /// A signature or key of a kind that is not accepted.
-    #[error("{what} uses {algorithm}, which is not accepted; use an ed25519 key")]
+    #[error("{what} uses {algorithm}, which is not accepted; {advice}")]
     Algorithm {
         /// The key or signature that uses the algorithm.
         what: String,
         /// The algorithm's name.
         algorithm: String,
+        /// What to use instead.
+        advice: &'static str,
     },
     /// The client presented a key without a certificate, and the key is not in the node's list of
     /// authorized keys.
@@ -180,7 +182,7 @@ mod tests {
                 source_ip: Ipv4Addr::LOCALHOST.into(),
             },
             Refusal::Revoked(text()),
-            Refusal::Algorithm { what: text(), algorithm: text() },
+            Refusal::Algorithm { what: text(), algorithm: text(), advice: "" },
             Refusal::UnknownKey(text()),
         ];
         let mut kinds: Vec<&str> = refusals.iter().map(Refusal::kind).collect();

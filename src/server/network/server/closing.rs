@@ -15,8 +15,7 @@ pub(super) fn log(source: SocketAddr, ended: Result<(), russh::Error>) {
             %source,
             reason = error.to_string(),
             "refused a key of an unknown type or format, and closed the connection; the client \
-             must offer only Ed25519 and ECDSA keys: set IdentityFile and \"IdentitiesOnly yes\" \
-             in its ssh_config"
+             must not offer that key: set IdentityFile and \"IdentitiesOnly yes\" in its ssh_config"
         ),
         Err(error) => debug!(%source, %error, "connection closed"),
     }

@@ -30,12 +30,15 @@ use crate::tenants::person_name;
 use paxos_ssh_interface::log::{debug, warn};
 use paxos_ssh_interface::transport::pki::delegation::Delegation;
 use paxos_ssh_interface::transport::pki::identity::{Principal, Refusal};
+use paxos_ssh_interface::transport::pki::key_types::check_offer;
 use paxos_ssh_interface::transport::pki::live::{ClientLogin, Credential};
 use paxos_ssh_interface::transport::settings::WINDOW_BYTES;
 use paxos_ssh_interface::transport::socket::{Meter, SocketControl};
 use paxos_ssh_interface::transport::{RENEWAL_SUBSYSTEM, RPC_SUBSYSTEM};
 use russh::keys::ssh_key::{Certificate, HashAlg};
-use russh::server::{Auth, ChannelOpenHandle, Handler, Msg, Session, VerifiedPublicKey};
+use russh::server::{
+    Auth, ChannelOpenHandle, Handler, Msg, PublicKeyOffer, Session, VerifiedPublicKey,
+};
 use russh::{Channel, ChannelId, ChannelOpenFailure, Disconnect, Sig};
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -114,14 +117,17 @@ impl SshHandler {
                 self.login = Some(ClientLogin::new(proof, self.source.ip(), now, principal));
                 Auth::Accept
             }
-            Err(reason) => {
-                self.refusals += 1;
-                self.context.counters.refuse_login(&reason);
-                let user = loggable(user);
-                throttled!(warn, source = %self.source, user, %presented, %reason, "refused");
-                Auth::reject()
-            }
+            Err(reason) => self.refuse_login(user, presented, &reason),
         }
+    }
+
+    /// Counts and logs a rejected key or certificate.
+    fn refuse_login(&mut self, user: &str, presented: &str, reason: &Refusal) -> Auth {
+        self.refusals += 1;
+        self.context.counters.refuse_login(reason);
+        let user = loggable(user);
+        throttled!(warn, source = %self.source, user, %presented, %reason, "refused");
+        Auth::reject()
     }
 
     /// Counts and logs a rejected request.
@@ -282,6 +288,20 @@ impl Drop for SshHandler {
 
 impl Handler for SshHandler {
     type Error = russh::Error;
+
+    /// russh calls this for every key and certificate, before it checks the client's signature. It
+    /// is the only callback that shows the algorithm with which a certificate's key signs.
+    async fn auth_publickey_offered(
+        &mut self,
+        user: &str,
+        offer: PublicKeyOffer<'_>,
+    ) -> Result<Auth, russh::Error> {
+        let Err(reason) = check_offer(offer.public_key.key_data(), offer.algorithm) else {
+            return Ok(Auth::Accept);
+        };
+        let presented = format!("key {}", offer.public_key.fingerprint(HashAlg::Sha256));
+        Ok(self.refuse_login(user, &presented, &reason))
+    }
 
     async fn auth_publickey(
         &mut self,

@@ -267,7 +267,7 @@ stage_inventory_resize() { under_load inventory_resize; }
 lost_volume() {
     run_operations_guide "A volume is lost"
     check_voters 3
-    prints "lost with its log" paxos-ctl keys list inventory/kubernetes.yaml ||
+    prints "lost with its log" paxos-ctl keys list --all inventory/kubernetes.yaml ||
         fail "the lost key was not revoked"
 }
 stage_lost_volume() { under_load lost_volume; }

@@ -168,7 +168,7 @@ fleet() {
     said 'deploy --remove sidecar@h3'
     for name in h2 h3; do quietly 0 at $name paxos put jobs/$name 1; done
     quietly 0 ctl deploy --remove sidecar@h3 --yes
-    grep -q 'sidecar@h3.* revoked ' <<<"$(ctl keys list)" || fail "the key of h3 is not revoked"
+    grep -q 'sidecar@h3.* revoked ' <<<"$(ctl keys list --all)" || fail "the key of h3 is not revoked"
     no_command_left h3
     quietly 0 ctl destroy --confirm testbed
     for name in h1 h2; do no_command_left $name; done

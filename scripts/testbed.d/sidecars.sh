@@ -181,7 +181,7 @@ sidecars() {
     sidecar_inventory h2 h3 >"$INVENTORY"
     expect 0 ctl deploy --yes
     no_sidecar_left h1
-    grep -q 'sidecar@h1.* revoked ' <<<"$(ctl keys list)" || fail "the key of h1 is not revoked"
+    grep -q 'sidecar@h1.* revoked ' <<<"$(ctl keys list --all)" || fail "the key of h1 is not revoked"
     expect 0 ctl plan
     expect 0 through_sidecar h3 get /service/h1
     say "destroy removes the sidecars"

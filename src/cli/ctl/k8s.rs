@@ -119,7 +119,7 @@ pub(super) fn k8s(
             let secret = format!("{application}={target}").parse::<ApplicationSecret>();
             let secret =
                 secret.map_err(|why| Failure::usage(why, "correct --name or --namespace"))?;
-            secret.put(&cluster.current_keys(&cluster.named_nodes(&[])?)?, &inventory.nodes)?;
+            secret.put(&cluster.current_keys()?.0, &inventory.nodes)?;
             let text = format!("wrote Secret {target}\n");
             return Ok(Reply {
                 exit: exit::DONE,
@@ -129,7 +129,7 @@ pub(super) fn k8s(
         }
         K8sVerb::Secret { application, name, .. } => {
             output::make_stdout_private()?;
-            let keys = cluster.current_keys(&cluster.named_nodes(&[])?)?;
+            let keys = cluster.current_keys()?.0;
             vec![secret_for(&keys, &inventory.nodes, application, name)?]
         }
         K8sVerb::Reconcile { applications, replace, prune, .. } => {

@@ -61,7 +61,12 @@ pub(crate) fn status(cluster: &Cluster) -> Result<Reply, Failure> {
         }
     }
 
-    let warnings = warn_about_unknown(cluster, &access_reports(&responses));
+    let mut warnings = Vec::new();
+    if let Ok(keys) = cluster.existing_keys() {
+        warnings.extend(warn_about_unknown(cluster, &keys, &access_reports(&responses)));
+    }
+    let epoch = statuses().filter_map(|status| Some(status.bundle.as_ref()?.epoch)).max();
+    warnings.extend(status::unfinished_rotation(cluster, epoch));
     if !warnings.is_empty() {
         text.push_str(&format!("\n{}\n", warnings.join("\n")));
         json["warnings"] = json!(warnings);
@@ -222,8 +227,8 @@ pub(super) fn destroy(
     };
     let was_known = is_known(cluster) || sidecars::are_deployed(cluster);
     // Read the revocations before the keys are deleted, so that they can be listed afterwards.
-    let keys = cluster.current_keys(&cluster.named_nodes(&[])?).ok();
-    let revoked = keys.and_then(|keys| keys.revoked_user_keys().ok()).unwrap_or_default();
+    let keys = cluster.current_keys().ok();
+    let revoked = keys.and_then(|(keys, _)| keys.revoked_user_keys().ok()).unwrap_or_default();
     let again = ctl_hint!("continue with: {}", "destroy --confirm {name}");
     let destroy =
         |on_step: StepCallback<'_>| destroy::destroy_and_report(cluster, confirm, on_step);

@@ -14,6 +14,7 @@ use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::Delivered;
 use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::Cluster;
+use paxos_ssh_controller::facts::record::HostRecords;
 use paxos_ssh_controller::keys::files::parse_public;
 use paxos_ssh_controller::keys::issued::{RevocationCause, new_request};
 use paxos_ssh_controller::keys::narrowing::REASON;
@@ -30,12 +31,8 @@ use serde_json::json;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-/// How long a certificate is valid by default: a working day.
-const VALID_DEFAULT: &str = "12h";
-
-const NO_HOST_REACHED: &str = "no host could be reached to check that this copy of the keys \
-    directory is up to date; if it is not, the nodes may refuse the new certificate, or accept an \
-    earlier one with more permissions";
+/// How long the certificate of a new name is valid by default: a working day.
+const VALID_DEFAULT: Duration = Duration::from_secs(12 * 3600);
 
 #[derive(Args)]
 pub(crate) struct Issue {
@@ -46,10 +43,10 @@ pub(crate) struct Issue {
     /// Permissions, separated by commas: admin, write, read, write:app1/, backup, compact
     #[arg(long, value_name = "RIGHTS")]
     role: String,
-    /// How long the certificate is valid, such as 8h or 30d
-    #[arg(long, value_name = "TIME", default_value = VALID_DEFAULT)]
-    valid: String,
-    /// Certifies this public key instead of creating a key pair
+    /// How long the certificate is valid, such as 8h or 30d [default: as before, or 12h]
+    #[arg(long, value_name = "TIME")]
+    valid: Option<String>,
+    /// Certifies this public key [default: the name's key, or a new key pair]
     #[arg(long, value_name = "FILE")]
     public_key: Option<PathBuf>,
     /// Allows logins only from these addresses, like OpenSSH's source-address
@@ -58,6 +55,15 @@ pub(crate) struct Issue {
     /// Allows only this command, like OpenSSH's force-command
     #[arg(long, value_name = "COMMAND")]
     force_command: Option<String>,
+    /// Removes the name's restriction to source addresses
+    #[arg(long, conflicts_with = "source_address")]
+    no_source_address: bool,
+    /// Removes the name's restriction to one command
+    #[arg(long, conflicts_with = "force_command")]
+    no_force_command: bool,
+    /// Issues the certificate even if no majority of the hosts can be reached
+    #[arg(long)]
+    offline: bool,
     /// Also writes the key, the certificate, known_hosts and an ssh_config into this folder
     #[arg(long, value_name = "DIR")]
     write_to: Option<PathBuf>,
@@ -67,25 +73,48 @@ pub(crate) struct Issue {
 }
 
 impl Issue {
-    fn grant(&self) -> Result<PersonGrant, Failure> {
+    fn rights(&self) -> Result<Rights, Failure> {
         let rights = self.role.parse::<Rights>().map_err(|error| {
             Failure::usage(error.to_string(), "for example, use --role admin or read,write:app1/")
         })?;
         warn(&rights.warnings());
-        Ok(PersonGrant {
+        Ok(rights)
+    }
+
+    /// Returns the grant to sign. A restriction that was not mentioned stays as it was `before`.
+    fn grant(&self, rights: Rights, before: Option<&PersonGrant>) -> PersonGrant {
+        let addresses = before.and_then(|it| it.source_addresses.clone());
+        let command = before.and_then(|it| it.force_command.clone());
+        PersonGrant {
             name: self.name.clone(),
             rights,
-            source_addresses: self.source_address.clone(),
-            force_command: self.force_command.clone(),
+            source_addresses: (self.source_address.clone())
+                .or(addresses.filter(|_| !self.no_source_address)),
+            force_command: self
+                .force_command
+                .clone()
+                .or(command.filter(|_| !self.no_force_command)),
+        }
+    }
+
+    fn lifetime(&self) -> Result<Option<Duration>, Failure> {
+        let Some(valid) = &self.valid else { return Ok(None) };
+        quantity::duration(valid).map(Some).ok_or_else(|| {
+            let message = format!("invalid duration {valid:?}");
+            let example = "for example, use --valid 8h or --valid 30d";
+            Failure::usage(message, quantity::ambiguity(valid).unwrap_or(example))
         })
     }
 
-    fn lifetime(&self) -> Result<Duration, Failure> {
-        quantity::duration(&self.valid).ok_or_else(|| {
-            let message = format!("invalid duration {:?}", self.valid);
-            let example = "for example, use --valid 8h or --valid 30d";
-            Failure::usage(message, quantity::ambiguity(&self.valid).unwrap_or(example))
-        })
+    /// Fails unless a majority of the hosts has been reached, or `--offline` was given.
+    fn check_majority(&self, records: &HostRecords) -> Result<(), Failure> {
+        match records.must_be_majority() {
+            Err(failure) if !self.offline => {
+                let hint = format!("{}; or add --offline", failure.hint);
+                Err(failure.with_hint(hint))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn given_key(&self) -> Result<Option<PublicKey>, Failure> {
@@ -122,32 +151,37 @@ pub(super) fn issue(
     given: Invocation<'_>,
 ) -> Result<Reply, Failure> {
     let name = &wanted.name;
-    let grant = wanted.grant()?;
+    let rights = wanted.rights()?;
     let lifetime = wanted.lifetime()?;
     let given_key = wanted.given_key()?;
 
-    let manager = KeyManager::of(cluster);
-    let (mut issuer, report) = manager.issuer()?;
-    let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
+    let (mut issuer, report) = KeyManager::of(cluster).issuer_for(&[name.as_str()])?;
+    wanted.check_majority(&report.records)?;
+    // Whatever the operator has not mentioned stays as the name has it.
+    let before = issuer.keys().terms_of(name)?;
+    let grant = wanted.grant(rights, before.as_ref().map(|it| &it.grant));
+    let lifetime = lifetime.or(before.as_ref().map(|it| it.lifetime)).unwrap_or(VALID_DEFAULT);
+    // The key to certify. `None` stands for the key that this keys directory generates.
+    let kept_key = before.and_then(|it| it.key);
+    let subject = given_key.or(kept_key.filter(|key| !issuer.keys().has_private_key(name, key)));
     // `wider` is an earlier certificate that allows more than `grant`, if there is one.
-    let wider = issuer.keys().narrowed_by(&grant, &records.certificates, SystemTime::now())?;
-    let subject =
-        subject_of(issuer.keys(), name, given_key, wider.as_ref(), &records.certificates)?;
+    let wider = issuer.keys().narrowed_by(&grant)?;
     let folder = wanted.folder(cluster, issuer.keys(), subject.as_ref())?;
 
     // `request` identifies this command, so that a resumed run finds the revocation that it signed.
     let request = new_request();
-    let undelivered = issuer.keys().undelivered_narrowing(name, &records.bundles)?;
-    // The hosts are locked if, and only if, there is a revocation to deliver.
-    let mut host_locks = None;
+    let undelivered = issuer.keys().undelivered_narrowing(name, &report.bundles)?;
+    let must_deliver = wider.is_some() || undelivered.is_some();
     if let Some(wider) = &wider {
         confirm_narrowing(&issuer, name, wider, subject.as_ref(), given.yes)?;
-        host_locks = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
+    }
+    issuer.prepare_to_issue()?;
+    let _exclusive = ClusterLock::of_installed(cluster, "keys issue", false)?;
+    if wider.is_some() {
         issuer.merge()?;
     } else if let Some(revocation) = undelivered {
         // An earlier `keys issue` signed a revocation, but failed or was interrupted before every
         // host had it. This command completes the delivery.
-        host_locks = Some(ClusterLock::of_installed(cluster, "keys issue", false)?);
         issuer.resume_narrowing(revocation, &request)?;
     }
 
@@ -168,15 +202,23 @@ pub(super) fn issue(
         None => issuer.issue(&grant, lifetime, public_key_line.as_deref(), SystemTime::now())?,
     };
 
-    // The holder gets the new certificate before the old one stops working. A failure to write it
-    // must not hold up the revocation.
-    let files_in = wanted.files_in.as_deref();
-    let written = folder.iter().try_for_each(|it| it.write(cluster, issuer.keys(), files_in));
-    let delivered = host_locks
-        .map(|_lock| deliver_revocation(cluster, &mut issuer, name, &request, given.format));
-    warnings.extend(manager.record_on_hosts(issuer.keys(), name, &records));
-    if !report.reached_any_host {
-        warnings.push(NO_HOST_REACHED.to_owned());
+    // The certificate is recorded before it leaves the keys directory, and the holder gets it
+    // before the old one stops working. Neither step may hold up the revocation by failing.
+    let recorded = cluster.write_records(issuer.keys(), Some(name));
+    let written = recorded.clone().and_then(|records| {
+        wanted.check_majority(&records)?;
+        let files_in = wanted.files_in.as_deref();
+        folder.iter().try_for_each(|it| it.write(cluster, issuer.keys(), files_in))
+    });
+    let delivered = must_deliver
+        .then(|| deliver_revocation(cluster, &mut issuer, name, &request, given.format));
+    if wanted.offline
+        && let Err(Failure { message, .. }) = recorded.and_then(|it| it.must_be_majority())
+    {
+        warnings.push(format!(
+            "{message}. The nodes may refuse the new certificate, or accept an earlier one with \
+             more permissions. The next command with this keys directory records it"
+        ));
     }
     if issuer.keys().needs_merge {
         warnings.push(ctl_hint!(
@@ -195,21 +237,6 @@ pub(super) fn issue(
     written.map_err(mention_certificate)?;
     let output = Output { issued, ssh_config, private, folder, delivered, warnings };
     Ok(output.reply(cluster, wanted))
-}
-
-/// Returns the key to certify: the key of `--public-key`, or else the holder's current key if the
-/// name is being narrowed. `None` means that the key in the keys directory is certified.
-fn subject_of(
-    keys: &ClusterKeys,
-    name: &str,
-    given_key: Option<PublicKey>,
-    wider: Option<&Certificate>,
-    on_hosts: &[Certificate],
-) -> Result<Option<PublicKey>, Failure> {
-    match (given_key, wider) {
-        (None, Some(wider)) => keys.key_to_keep(name, wider, on_hosts, SystemTime::now()),
-        (given_key, _) => Ok(given_key),
-    }
 }
 
 /// Checks that the root key is available to revoke the earlier certificates of `name`. Then asks

@@ -20,9 +20,11 @@ use crate::ctl::audit::resumable;
 use crate::ctl::deploy::Invocation;
 use crate::ctl::positional::{InventoryArg, NodeArgs};
 use crate::ctl::reply::Reply;
+use crate::output::warn;
 use clap::Subcommand;
 use issue::{Issue, issue};
 use paxos_ssh_controller::apply::credentials_folder::folder_in_config;
+use paxos_ssh_controller::apply::nodes::exclusive::ClusterLock;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::Delivered;
 use paxos_ssh_controller::apply::rotation::rotate::Goal;
@@ -50,19 +52,23 @@ pub(super) enum KeysVerb {
     },
     /// Issues a certificate to a person or an application
     ///
-    /// If the user loses a permission with the new certificate, the command asks for confirmation,
-    /// and revokes the user's earlier certificates.
+    /// A name that has a certificate keeps its key, lifetime and restrictions, unless you specify
+    /// others. If the user loses a permission with the new certificate, the command asks for
+    /// confirmation, and revokes the user's earlier certificates.
     Issue(Issue),
-    /// Lists issued certificates and revocations
+    /// Lists the certificates of everyone who has access
     List {
         #[command(flatten)]
         words: InventoryArg,
+        /// Also lists the certificates that were replaced or revoked
+        #[arg(long)]
+        all: bool,
     },
     /// Revokes a certificate or a key on every node, and closes its connections
     Revoke {
         /// What to revoke: a person or node name, a certificate's serial or key ID, a key's
-        /// fingerprint, or a key or certificate file. Use person:NAME for a name that is recorded
-        /// only in another copy of the keys directory
+        /// fingerprint, or a key or certificate file. Use person:NAME for a name that `keys list`
+        /// does not show
         #[arg(value_name = "NAME|SERIAL|KEYFILE")]
         what: String,
         #[command(flatten)]
@@ -111,6 +117,9 @@ pub(super) enum KeysVerb {
         /// Does not wait for these nodes, separated by commas, even if that causes an outage
         #[arg(long, value_name = "NODE", value_delimiter = ',')]
         force: Vec<String>,
+        /// Shows the steps and the users who will need new files, and changes nothing
+        #[arg(long, conflicts_with_all = ["hosts", "peers", "operators"])]
+        dry_run: bool,
     },
     /// Undoes a CA rotation, provided that every node still trusts the old CA
     Rollback {
@@ -165,7 +174,7 @@ impl KeysVerb {
             KeysVerb::Renew { words, .. } => &words.words,
             KeysVerb::Init { words }
             | KeysVerb::Issue(Issue { words, .. })
-            | KeysVerb::List { words }
+            | KeysVerb::List { words, .. }
             | KeysVerb::Revoke { words, .. }
             | KeysVerb::Schedule { words, .. }
             | KeysVerb::Rotate { words, .. }
@@ -215,7 +224,7 @@ pub(super) fn ssh_config(
     files_in: Option<&str>,
 ) -> Result<Reply, Failure> {
     let keys = cluster.existing_keys()?;
-    if person != OPERATOR && !keys.has_person(person)? {
+    if person != OPERATOR && !is_known_user(cluster, person)? {
         let message =
             format!("no certificate for {person:?} found in {}", keys.directory().display());
         let hint = ctl_hint!("issue one: {}", "keys issue NAME --role ROLE");
@@ -237,6 +246,11 @@ pub(super) fn ssh_config(
     };
     let json = json!({"ok": true, "ssh_config": text});
     Ok(Reply { exit: exit::DONE, text, json })
+}
+
+/// Returns whether a certificate was issued to `name`. Asks the hosts only if this copy has none.
+fn is_known_user(cluster: &Cluster, name: &str) -> Result<bool, Failure> {
+    Ok(cluster.existing_keys()?.has_person(name)? || cluster.current_keys()?.0.has_person(name)?)
 }
 
 /// The context of a `keys` subcommand. The subcommand records its steps in a journal file, so that
@@ -292,12 +306,15 @@ pub(super) fn keys(
     match verb {
         KeysVerb::Init { .. } => init(cluster),
         KeysVerb::Issue(wanted) => issue(cluster, wanted, given),
-        KeysVerb::List { .. } => list(cluster),
+        KeysVerb::List { all, .. } => list(cluster, *all),
         KeysVerb::Revoke { what, reason, take_over, .. } => {
             command.revoke(what, reason, None, *take_over, &desired.people)
         }
         KeysVerb::Renew { people, .. } => command.renew(names, people),
         KeysVerb::Schedule { people, into, .. } => schedule(cluster, people, into.as_deref()),
+        KeysVerb::Rotate { what, until, force, dry_run: true, .. } => {
+            KeysCommand { left_out: force, ..command }.dry_run(what, until.unwrap_or(Goal::Done))
+        }
         KeysVerb::Rotate { what, until, force, .. } => KeysCommand { left_out: force, ..command }
             .rotate_what(what, until.unwrap_or(Goal::Done)),
         KeysVerb::Rollback { force, .. } => KeysCommand { left_out: force, ..command }.roll_back(),
@@ -336,10 +353,20 @@ pub(super) fn time(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-fn list(cluster: &Cluster) -> Result<Reply, Failure> {
-    let keys = cluster.existing_keys()?;
+fn list(cluster: &Cluster, all: bool) -> Result<Reply, Failure> {
+    let (keys, records) = cluster.current_keys()?;
+    if let Err(failure) = records.must_be_majority() {
+        warn(&[format!("the list may be incomplete: {}", failure.message)]);
+    }
+    // Give the hosts the certificates that only this copy has. If another command has locked them,
+    // leave that to the next command.
+    if records.lack_any_of(&keys)?
+        && let Ok(_exclusive) = ClusterLock::of_installed(cluster, "keys list", false)
+    {
+        cluster.write_records(&keys, None)?;
+    }
     let now = SystemTime::now();
-    let issued = keys.issued()?;
+    let issued = if all { keys.issued()? } else { keys.issued_and_current(now)? };
     let state = |certificate: &Issued| match certificate.state(now) {
         IssuedState::Valid => "valid",
         IssuedState::NotValidYet => "not valid yet",

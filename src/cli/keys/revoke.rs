@@ -80,7 +80,7 @@ fn must_be_revocable(what: &str) -> Result<(), Failure> {
 /// 3. If the file holds the only key of that person or node, the argument means the file.
 /// 4. Otherwise the argument is ambiguous, which is an error.
 fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Target, Failure> {
-    let keys = cluster.existing_keys()?;
+    let (keys, _) = cluster.current_keys()?;
     let now = SystemTime::now();
     let node_key = keys.node_path(word, NODE_KEY);
     let mut issued = keys.issued()?;
@@ -122,10 +122,10 @@ fn name_or_file(cluster: &Cluster, listed: &[PlainKey], word: &str) -> Result<Ta
     Err(Failure::usage(message, hint))
 }
 
-/// Refuses a key ID that this keys directory has not issued. Revoking a mistyped ID would report
+/// Refuses a key ID that the record lacks. Revoking a mistyped ID would report
 /// success, and leave the intended certificate valid.
 fn must_be_issued(cluster: &Cluster, key_id: &str) -> Result<(), Failure> {
-    if cluster.existing_keys()?.issued()?.iter().any(|one| one.key_id == key_id) {
+    if cluster.current_keys()?.0.issued()?.iter().any(|one| one.key_id == key_id) {
         return Ok(());
     }
     let failure = Failure::from(KeysError::NotIssued(key_id.to_owned()));

@@ -12,6 +12,7 @@ use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::DeliveryState;
 use paxos_ssh_controller::apply::rotation::rotate::{Goal, Rotated};
 use paxos_ssh_controller::apply::runs::operation::Operation;
+use paxos_ssh_controller::facts::cluster::StepCallback;
 use paxos_ssh_controller::keys::ca_stages::Phase;
 use paxos_ssh_interface::command::words::request::Format;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
@@ -83,8 +84,30 @@ impl KeysCommand<'_> {
             "key": key,
             "revoked": revoked.lines(),
             "epoch": epoch,
+            "holders": replaced.holders.names(),
         });
-        Ok(delivered_reply(text, json, &replaced.delivered))
+        let mut reply = delivered_reply(text, json, &replaced.delivered);
+        if !replaced.holders.is_empty() {
+            reply.text.push_str("these users accept the old key until they get new files:\n");
+            reply.text.push_str(&replaced.holders.describe(self.cluster));
+        }
+        Ok(reply)
+    }
+
+    /// Shows the steps of a rotation, and the users who will need new files.
+    pub(super) fn dry_run(self, what: &RotationArgs, goal: Goal) -> Result<Reply, Failure> {
+        let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
+        let (steps, holders) = match (what.ca, &what.node) {
+            (Some(role), _) => manager.preview_rotation(role, goal)?,
+            (None, node) => manager.preview_node_rotation(node.as_deref().unwrap_or_default())?,
+        };
+        let mut text = steps_text(&steps, &self.cluster.topology.cluster);
+        if !holders.is_empty() {
+            text.push_str("these users will need new files:\n");
+            text.push_str(&holders.describe(self.cluster));
+        }
+        let json = json!({"ok": true, "steps": steps, "holders": holders.names()});
+        Ok(Reply { exit: CHANGES_PENDING, text, json })
     }
 
     pub(crate) fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
@@ -106,8 +129,17 @@ impl KeysCommand<'_> {
     pub(crate) fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
         let epoch = self.show_plan(Some(Rotation { new_ca: Some(role), goal }))?;
         let operation = Operation::RotateCa { role, goal, epoch: Some(epoch) };
-        let rotated = self.run_journaled(&operation, |keys, on_step| {
-            let rotated = keys.rotate(role, goal, on_step)?;
+        self.run_rotation(&operation, |keys, on_step| keys.rotate(role, goal, on_step))
+    }
+
+    /// Runs a rotation or its rollback, and then updates the sidecars unless it has paused.
+    fn run_rotation(
+        self,
+        operation: &Operation,
+        work: impl FnOnce(KeyManager<'_>, StepCallback<'_>) -> Result<Rotated, Failure>,
+    ) -> Result<Reply, Failure> {
+        let rotated = self.run_journaled(operation, |keys, on_step| {
+            let rotated = work(keys, on_step)?;
             if !rotated.is_paused {
                 keys.deliver_to_sidecars(on_step)?;
             }
@@ -119,8 +151,7 @@ impl KeysCommand<'_> {
     pub(crate) fn roll_back(self) -> Result<Reply, Failure> {
         let epoch = self.show_plan(Some(Rotation { new_ca: None, goal: Goal::Undone }))?;
         let operation = Operation::UndoRotation { epoch: Some(epoch) };
-        let rotated = self.run(&operation, |keys, on_step| keys.roll_back(on_step))?;
-        self.rotated(&rotated)
+        self.run_rotation(&operation, |keys, on_step| keys.roll_back(on_step))
     }
 
     pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
@@ -188,6 +219,10 @@ impl KeysCommand<'_> {
                 "the new {role} CA {signer} signs; the old one is still trusted; trust bundle \
                  {epoch}\n"
             ),
+            Phase::Returning => format!(
+                "the old {role} CA {signer} signs again; the new one is still trusted; trust \
+                 bundle {epoch}\n"
+            ),
             _ => format!("the {role} CA is {signer}; trust bundle {epoch}\n"),
         };
         let json = json!({
@@ -202,11 +237,8 @@ impl KeysCommand<'_> {
         let is_settled = rotated.phase == Phase::Settled;
         if !rotated.people.is_empty() {
             let people = rotated.people.join(", ");
-            let since = if is_settled {
-                "no longer works"
-            } else {
-                "stops working when the old CA is dropped"
-            };
+            let since =
+                if is_settled { "no longer works" } else { "stops working when its CA is dropped" };
             reply.text.push_str(&format!(
                 "new certificates for {people}; a copy of an older certificate {since}\n"
             ));
@@ -220,7 +252,9 @@ impl KeysCommand<'_> {
         if rotated.is_paused {
             reply.exit = CHANGES_PENDING;
         }
-        if !is_settled {
+        if rotated.phase == Phase::Returning {
+            reply.text.push_str(&ctl_hint!("finish the rollback: {}\n", "keys resume"));
+        } else if !is_settled {
             let next = ctl_hint!("continue: {}; or undo: {}\n", "keys resume", "keys rollback");
             reply.text.push_str(&next);
         }

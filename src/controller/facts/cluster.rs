@@ -198,6 +198,6 @@ impl Cluster {
         // proves which cluster it holds.
         let mut nodes = self.named_nodes(&[])?;
         nodes.retain(|node| node.connection.pod().is_none());
-        NodeClient::new(&self.current_keys(&nodes)?, &self.topology.cluster)
+        NodeClient::new(&self.current_trust(&nodes)?, &self.topology.cluster)
     }
 }

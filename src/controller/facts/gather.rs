@@ -17,19 +17,17 @@ use super::settings_file::{addresses_text, can_reload_to, settings};
 use super::sidecar_files::inspect;
 use super::sidecars::warn_about_unknown;
 use super::state::ClusterState;
-use super::trust::compare as compare_trust;
+use super::trust::{CatchUp, compare as compare_trust, nodes_of};
 use crate::desired::{Connection, Desired, NodeSpec};
 use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
 use crate::host::found::FileState;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
-use crate::keys::newer::text_in;
 use crate::keys::{ClusterKeys, KeyFile, SshTarget};
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_interface::command::show::access::AccessReport;
 use paxos_ssh_interface::transport::pki::certify::PublicKey;
-use paxos_ssh_interface::transport::pki::identity;
 use paxos_ssh_interface::wire::build::Build;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_server::config::{Environment, Loaded, overlaps};
@@ -49,7 +47,7 @@ pub fn gather(
     mut options: MemberOptions,
     limit: Option<&BTreeSet<String>>,
 ) -> Result<Facts, Failure> {
-    let removals = omitted::take_removals(cluster, &mut options)?;
+    let removals = omitted::take_removals(&mut options);
     let mut facts = of_nodes(cluster, options)?;
     let nodes = &cluster.topology.nodes;
     let members = facts.members();
@@ -84,7 +82,7 @@ pub fn gather(
     if nodes.iter().any(|node| node.tuning.contains_key("limits")) {
         // Collect the names in issued certificates, so that the plan can warn about an unknown user
         // in the setting `limits`. Ignore read errors, because at worst they cause a false warning.
-        let issued = cluster.open_keys()?.and_then(|keys| keys.issued().ok());
+        let issued = facts.catch_up.as_ref().and_then(|it| it.keys.issued().ok());
         facts.issued_names = issued.into_iter().flatten().filter_map(|it| it.person).collect();
     }
     for (name, found) in &facts.nodes {
@@ -98,9 +96,11 @@ pub fn gather(
     }
 
     let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
-    facts.unknown_sidecars = warn_about_unknown(cluster, &facts.access);
+    if let Some(keys) = &keys {
+        facts.unknown_sidecars = warn_about_unknown(cluster, keys, &facts.access);
+    }
     facts.sidecars = inspect(cluster, keys, &desired.sidecars, limit);
-    let notes = omitted::spare(cluster, &removals, &mut facts);
+    let notes = omitted::spare(cluster, &removals, &mut facts)?;
     facts.unknown_sidecars.extend(notes);
     Ok(facts)
 }
@@ -172,11 +172,15 @@ fn with_bundles_from_log(
     drop_replaced(&mut facts.elsewhere, &facts.options.replace);
     must_not_be_a_second_cluster(cluster, &seen)?;
     facts.catch_up = keys.map(|keys| compare_trust(&keys, &seen, from_log)).transpose()?;
+    if let Some(CatchUp { keys, .. }) = &mut facts.catch_up {
+        let records = cluster.read_records(keys, &nodes_of(&seen), &[]);
+        *keys = keys.with_certificates(records.texts())?;
+    }
     let keys = facts.catch_up.as_ref().map(|it| it.keys.clone());
     if let Some(keys) = &keys {
         facts.operator = keys.operator_is_current(SystemTime::now())?;
         facts.own_cas = keys.trust_bundle().ca_keys.iter().map(|own| own.key.clone()).collect();
-        facts.unrevoked = unrevoked_keys(cluster, keys, &seen, &facts.options.remove)?;
+        facts.unrevoked = unrevoked_keys(cluster, keys, &facts.options.remove)?;
     }
 
     for (node, found) in cluster.topology.nodes.iter().zip(results) {
@@ -207,21 +211,16 @@ fn with_bundles_from_log(
     Ok(facts)
 }
 
-/// Returns the unrevoked keys of the nodes in `removed`. A member's key may be missing from the
-/// local keys directory, because the member was added by an operator who has a separate copy of
-/// that directory. The key is then taken from the certificates on the hosts.
+/// Returns an unrevoked key of each node in `removed` that has one.
 fn unrevoked_keys(
     cluster: &Cluster,
     keys: &ClusterKeys,
-    seen: &[(&NodeSpec, &HostState)],
     removed: &[String],
 ) -> Result<BTreeMap<String, PublicKey>, Failure> {
     let mut unrevoked = BTreeMap::new();
     if removed.is_empty() {
         return Ok(unrevoked);
     }
-    let lists = seen.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
-    let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
     let mut members = cluster.unlisted_members()?;
     // Ignore members that have the ID of a node in the inventory. By reporting such an ID, a
     // compromised node could get the key of a remaining node revoked.
@@ -230,7 +229,7 @@ fn unrevoked_keys(
         let ids: Vec<u64> =
             members.iter().filter(|(member, _)| member == name).map(|(_, id)| *id).collect();
         let certified = match ids[..] {
-            [id] => keys.certified_key(NodeId(id), &certificates),
+            [id] => keys.certified_key(NodeId(id))?,
             _ => None,
         };
         if let Some(key) = keys.unrevoked_key(name).or(certified) {

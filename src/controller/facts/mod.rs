@@ -3,6 +3,7 @@
 //! * [`cluster`] is the handle through which commands reach the nodes and the keys.
 //! * [`state`], [`journal`] and [`sidecars`] manage the controller's records in the keys directory.
 //! * [`trust`] checks that the hosts hold this cluster, and finds their newest trust bundle.
+//! * [`record`] reads and writes the record of certificates on the hosts.
 //! * [`observe`] queries the running nodes, and [`members`] asks them for the members.
 //! * [`programs`] decides which hosts keep their binaries.
 //! * [`placement`] detects nodes that are not at their inventory location.
@@ -25,6 +26,7 @@ pub(crate) mod old_releases;
 mod omitted;
 pub mod placement;
 pub(crate) mod programs;
+pub mod record;
 pub mod settings_file;
 pub(crate) mod sidecar_files;
 pub(crate) mod sidecar_ports;

@@ -16,9 +16,8 @@ use crate::host::sidecar::paths::{
     TOKEN,
 };
 use crate::host::wait::in_parallel;
-use crate::keys::files::read_certificate;
-use crate::keys::issued::Target;
-use crate::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, KeysError, is_valid_for};
+use crate::keys::record::is_accepted;
+use crate::keys::{ClusterKeys, ConfigFiles, DAY, Issuer, is_valid_for};
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
 use paxos_ssh_interface::transport::pki::rights::Rights;
@@ -31,7 +30,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 /// The lifetime of a sidecar's certificate, which is the same as for a node's certificate.
-const LIFETIME: Duration = DAY.saturating_mul(90);
+pub(crate) const LIFETIME: Duration = DAY.saturating_mul(90);
 
 /// A certificate is renewed when its remaining lifetime falls below this value.
 pub(crate) const RENEW_BEFORE: Duration = DAY.saturating_mul(30);
@@ -52,16 +51,12 @@ pub(crate) fn certificate_in(files: &Files) -> Option<Certificate> {
     Certificate::from_openssh(files.get(CERTIFICATE)?.trim()).ok()
 }
 
-/// Returns whether nodes accept a certificate, judging by its signature, dates and revocation
-/// status. The certificate need not be in the local list of issued certificates, because another
-/// operator may have issued it from a separate copy of the keys directory.
-pub(crate) fn is_accepted(keys: &ClusterKeys, certificate: &Certificate) -> bool {
-    keys.is_trusted(CaRole::Operator, certificate)
-        && is_valid_for(certificate, SystemTime::now(), Duration::ZERO)
-}
-
-fn has_valid_certificate(keys: &ClusterKeys, installed: &Files) -> bool {
-    certificate_in(installed).is_some_and(|certificate| is_accepted(keys, &certificate))
+/// Returns the certificates that were `found` on sidecars' hosts, to be merged into the record. A
+/// sidecar that release 0.7.0 has certified may have the only copy of its certificate.
+pub(crate) fn certificates_found<'a>(
+    found: impl IntoIterator<Item = &'a Result<SidecarState, Failure>>,
+) -> impl Iterator<Item = &'a str> {
+    found.into_iter().flatten().filter_map(|state| Some(state.files.get(CERTIFICATE)?.as_str()))
 }
 
 /// Returns a checksum of the files from [`Sidecar::key_files`].
@@ -100,45 +95,18 @@ fn kept_binary(
 }
 
 impl Sidecar {
-    /// Reads the sidecar's newest certificate from the keys directory.
+    /// Returns the sidecar's newest certificate. A revoked one counts only while it is in
+    /// `people/`, from which a removal deletes it. The sidecar can then be installed afresh.
     pub(crate) fn certificate(&self, keys: &ClusterKeys) -> Result<Option<Certificate>, Failure> {
-        Ok(read_certificate(&keys.config_files(&self.key_name()).certificate)?)
+        let name = self.key_name();
+        let is_handed_out = keys.config_files(&name).certificate.exists();
+        Ok(keys.newest_certificate(&name)?.filter(|it| is_handed_out || !is_revoked(keys, it)))
     }
 
-    /// Returns the certificate on the sidecar's host if it can replace the local one. For that, it
-    /// must be valid, be issued for this sidecar, and be at least as new. `installed` holds the
-    /// host's files.
-    ///
-    /// An older certificate is accepted too, if the CA of the local certificate is no longer
-    /// trusted and the older one grants no additional permissions. This case arises when another
-    /// operator rotates the CA from a separate copy of the keys directory. The rotation reissues
-    /// the certificates in that copy with their original dates, which may be older than the local
-    /// certificate's.
-    pub(crate) fn installed_successor(
-        &self,
-        keys: &ClusterKeys,
-        installed: &Files,
-    ) -> Option<Certificate> {
-        let local = self.certificate(keys).ok().flatten();
-        let on_host = certificate_in(installed).filter(|it| is_accepted(keys, it))?;
-        let theirs = PersonGrant::of(&on_host, &self.paths.cluster)?;
-        let replaces = |local: Certificate| {
-            let is_ca_gone =
-                !keys.is_trusted(CaRole::Operator, &local) && !is_revoked(keys, &local);
-            let adds_nothing = PersonGrant::of(&local, &self.paths.cluster)
-                .is_some_and(|ours| ours.rights.covers(&theirs.rights));
-            on_host.valid_after() >= local.valid_after() || (is_ca_gone && adds_nothing)
-        };
-        let is_successor = theirs.name == self.key_name() && local.is_none_or(replaces);
-        is_successor.then_some(on_host)
-    }
-
-    /// Returns whether the sidecar's newest certificate is revoked, and its host has no valid
-    /// replacement.
+    /// Returns whether the sidecar's newest certificate is revoked. `installed` holds its files.
     pub(crate) fn has_lost_access(&self, keys: &ClusterKeys, installed: &Files) -> bool {
         let newest = self.certificate(keys).ok().flatten().or_else(|| certificate_in(installed));
         newest.is_some_and(|it| is_revoked(keys, &it))
-            && self.installed_successor(keys, installed).is_none()
     }
 
     fn grant(&self, rights: Rights) -> PersonGrant {
@@ -293,7 +261,7 @@ pub struct SidecarFacts {
     pub sidecar: Sidecar,
     /// The path of the sidecar's installation record in the keys directory.
     pub record: PathBuf,
-    /// The sidecar's newest certificate in the keys directory.
+    /// The sidecar's newest certificate.
     pub newest_certificate: Option<Certificate>,
     /// The state of the sidecar's host, or the reason why it could not be inspected.
     pub found: Result<SidecarState, Failure>,
@@ -306,7 +274,7 @@ pub struct SidecarFacts {
     /// Whether the newest certificate matches the key on the host and does not need renewal.
     pub is_certified: bool,
     pub is_revoked: bool,
-    /// Whether the newest certificate is revoked, and the host has no valid replacement.
+    /// Whether the newest certificate is revoked, even if only the host has it.
     pub has_lost_access: bool,
     /// Whether the sidecar is being removed but still has a certificate that nodes may accept.
     pub needs_revocation: bool,
@@ -326,7 +294,7 @@ pub(crate) fn inspect(
     specs: &[SidecarSpec],
     only: Option<&BTreeSet<String>>,
 ) -> Vec<Result<SidecarFacts, Failure>> {
-    let mut all = match Sidecar::all(cluster) {
+    let mut all = match Sidecar::with_access(cluster, keys.as_ref()) {
         Ok(all) => all,
         Err(failure) => return vec![Err(failure)],
     };
@@ -336,6 +304,10 @@ pub(crate) fn inspect(
         let setup = specs.get(sidecar.name()).map(|spec| setup(&sidecar.paths, spec));
         sidecar.execute(cluster, keys.as_ref(), Task::Look(setup))
     });
+    let keys = match keys.map(|it| it.with_certificates(certificates_found(&states))).transpose() {
+        Ok(keys) => keys,
+        Err(error) => return vec![Err(error.into())],
+    };
     let choice = Choice::of(cluster, cluster.state().ok().flatten().as_ref());
 
     // Cache the binaries' descriptions, so that each file is read only once.
@@ -354,21 +326,16 @@ pub(crate) fn inspect(
             issued.and_then(|(_, newest)| PersonGrant::of(newest, &cluster.topology.cluster));
         let files = issued.map(|(keys, _)| sidecar.files(cluster, keys)).transpose()?;
 
-        let name = Target::Name(sidecar.key_name());
-        let is_being_removed = sidecar.wanted.is_none();
-        // Whether revoking the name of a removed sidecar would change the trust bundle.
-        let would_revoke = match &keys {
-            Some(keys) if is_being_removed => {
-                Some(keys.would_change_bundle(&name, SystemTime::now()))
-            }
-            _ => None,
-        };
+        let mut needs_revocation = false;
+        if let Some(keys) = keys.as_ref().filter(|_| sidecar.wanted.is_none()) {
+            let record = keys.record()?;
+            let mut all = record.of_user(&sidecar.key_name());
+            needs_revocation = all.any(|it| is_accepted(keys.trust_bundle(), CaRole::Operator, it))
+                || certificate.as_ref().is_some_and(|it| !is_revoked(keys, it));
+        }
         let mut is_narrowed = false;
         if let Some((keys, spec)) = keys.as_ref().zip(specs.get(sidecar.name())) {
-            let on_host = certificate_in(&installed.files);
-            let grant = sidecar.grant(spec.rights.clone());
-            is_narrowed =
-                keys.narrowed_by(&grant, on_host.as_slice(), SystemTime::now())?.is_some();
+            is_narrowed = keys.narrowed_by(&sidecar.grant(spec.rights.clone()))?.is_some();
         }
 
         Ok(SidecarFacts {
@@ -385,14 +352,7 @@ pub(crate) fn inspect(
             has_lost_access: keys
                 .iter()
                 .any(|keys| sidecar.has_lost_access(keys, &installed.files)),
-            needs_revocation: match would_revoke {
-                // The host's certificate may come from another copy of the keys directory.
-                Some(_) if keys.iter().any(|it| has_valid_certificate(it, &installed.files)) => {
-                    true
-                }
-                None | Some(Err(KeysError::NotIssued(_))) => false,
-                Some(would_revoke) => would_revoke?,
-            },
+            needs_revocation,
             has_files: files == Some(installed.files),
             sidecar,
             found,

@@ -12,6 +12,7 @@ use crate::host::sidecar::call::{SidecarCall, SidecarState, Task};
 use crate::host::sidecar::paths::SidecarPaths;
 use crate::keys::ClusterKeys;
 use crate::keys::files::{list, make_directory};
+use crate::keys::record::is_accepted;
 use paxos_ssh_core::paxos::members::change::is_node_name;
 use paxos_ssh_interface::command::show::access::{AccessReport, SIDECAR_PREFIX};
 use paxos_ssh_interface::files::yaml;
@@ -85,12 +86,11 @@ fn records(cluster: &Cluster) -> Result<Vec<Record>, Failure> {
 /// from a node and cannot be trusted.
 pub fn warn_about_unknown(
     cluster: &Cluster,
+    keys: &ClusterKeys,
     reports: &BTreeMap<String, AccessReport>,
 ) -> Vec<String> {
     let mut unknown: BTreeSet<&String> = reports.values().flat_map(|it| &it.sidecars).collect();
-    let (Ok(known), Ok(keys)) = (Sidecar::all(cluster), cluster.existing_keys()) else {
-        return Vec::new();
-    };
+    let Ok(known) = Sidecar::all(cluster) else { return Vec::new() };
     let known: BTreeSet<String> = known.iter().map(Sidecar::key_name).collect();
     unknown.retain(|name| {
         name.starts_with(SIDECAR_PREFIX)
@@ -143,6 +143,39 @@ impl Sidecar {
         Ok(all)
     }
 
+    /// Like [`Sidecar::all`], followed by every other sidecar that has a certificate which is not
+    /// revoked. Another copy of the keys directory has installed those, so their hosts are unknown.
+    pub(crate) fn with_access(
+        cluster: &Cluster,
+        keys: Option<&ClusterKeys>,
+    ) -> Result<Vec<Sidecar>, Failure> {
+        let mut all = Sidecar::all(cluster)?;
+        let Some(keys) = keys else { return Ok(all) };
+        let mut known = BTreeSet::from_iter(all.iter().map(|it| it.name().to_owned()));
+        for (subject, certificate) in keys.record()?.all() {
+            let name = subject.user().and_then(|name| name.strip_prefix(SIDECAR_PREFIX));
+            if let Some(name) = name
+                && is_accepted(keys.trust_bundle(), subject.role(), certificate)
+                && known.insert(name.to_owned())
+            {
+                let paths = SidecarPaths {
+                    name: name.to_owned(),
+                    cluster: cluster.topology.cluster.clone(),
+                    directory: Default::default(),
+                    supervised: false,
+                    connection: Connection::Local,
+                };
+                all.push(Sidecar { paths, wanted: None, record: None });
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns whether this copy of the keys directory knows how to reach the sidecar's host.
+    pub(crate) fn has_login(&self) -> bool {
+        self.wanted.is_some() || self.record.is_some()
+    }
+
     /// Returns the sidecars that have an installation record.
     pub(crate) fn installed(cluster: &Cluster) -> Result<Vec<Sidecar>, Failure> {
         let mut all = if folder(cluster).is_dir() { Sidecar::all(cluster)? } else { Vec::new() };
@@ -181,6 +214,11 @@ impl Sidecar {
         keys: Option<&ClusterKeys>,
         action: Task,
     ) -> Result<SidecarState, Failure> {
+        if !self.has_login() {
+            let message =
+                format!("sidecar {}: another copy of the keys directory installed it", self.name());
+            return Err(Failure::new(Code::BadSettings, message, "deploy with that copy"));
+        }
         let recorded = self.record.as_ref().map(|record| record.owner.clone());
         // The host may hold either the `owner` file for the current keys or the recorded one.
         let owners = keys.map(|keys| self.owner(keys)).into_iter().chain(recorded).collect();

@@ -8,6 +8,7 @@
 //! such a claim.
 
 use super::cluster::Cluster;
+use super::record::HostRecords;
 use crate::desired::NodeSpec;
 use crate::host::error::HostError;
 use crate::host::wait::in_parallel;
@@ -38,6 +39,10 @@ pub(crate) const IF_KEYS_ARE_LOST: &str =
 
 /// The hosts that were reached, each inspected for [`names::of_trust`].
 pub(crate) type Hosts<'a> = [(&'a NodeSpec, &'a HostState)];
+
+pub(crate) fn nodes_of<'a>(hosts: &Hosts<'a>) -> Vec<&'a NodeSpec> {
+    hosts.iter().map(|(node, _)| *node).collect()
+}
 
 /// The cluster that the node on a host belongs to.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,10 +87,22 @@ impl Cluster {
             .find(&NodePaths::of(node), &Wanted { executable: None, files: &names::of_trust() })
     }
 
-    /// Returns the keys as they would be after catching up with the hosts of `nodes`.
-    pub fn current_keys(&self, nodes: &[&NodeSpec]) -> Result<ClusterKeys, Failure> {
+    /// Returns the keys with the bundle that they would have after catching up with the hosts of
+    /// `nodes`.
+    pub fn current_trust(&self, nodes: &[&NodeSpec]) -> Result<ClusterKeys, Failure> {
         let keys = self.existing_keys()?;
         Ok(self.with_hosts(nodes, |hosts| compare(&keys, hosts, &BTreeMap::new()))?.keys)
+    }
+
+    /// Returns the keys with the bundle and the record that they would have after catching up with
+    /// the hosts. Also returns the hosts' records.
+    pub fn current_keys(&self) -> Result<(ClusterKeys, HostRecords), Failure> {
+        let keys = self.existing_keys()?;
+        self.with_hosts(&self.named_nodes(&[])?, |hosts| {
+            let keys = compare(&keys, hosts, &BTreeMap::new())?.keys;
+            let records = self.read_records(&keys, &nodes_of(hosts), &[]);
+            Ok((keys.with_certificates(records.texts())?, records))
+        })
     }
 
     /// Calls `read` with those of `nodes` whose hosts can be inspected.
@@ -158,8 +175,6 @@ impl Stuck {
 pub struct CatchUp {
     /// The keys with the bundle to continue with. They are unchanged if `stuck` is set.
     pub keys: ClusterKeys,
-    /// Whether the bundle in `keys` differs from the one in the keys directory.
-    pub(crate) is_changed: bool,
     pub(crate) stuck: Option<Stuck>,
     /// The error for each node whose host holds another cluster.
     pub(crate) strangers: BTreeMap<String, Failure>,
@@ -238,8 +253,7 @@ pub(crate) fn compare(
 
     let stuck = result.as_ref().err().cloned();
     let after = result.unwrap_or_else(|_| keys.clone());
-    let is_changed = after.trust_bundle() != keys.trust_bundle();
-    if is_changed {
+    if after.trust_bundle() != keys.trust_bundle() {
         notes.extend(describe(keys, &after)?);
     }
     if after.must_replace_key(OPERATOR, &[]) {
@@ -247,7 +261,7 @@ pub(crate) fn compare(
     }
     let foreign_rotation =
         verified.values().chain([after.trust_bundle()]).find_map(|it| after.foreign_rotation(it));
-    Ok(CatchUp { keys: after, is_changed, stuck, strangers, foreign_rotation, notes })
+    Ok(CatchUp { keys: after, stuck, strangers, foreign_rotation, notes })
 }
 
 /// Describes the change from the keys `before` to the keys `after` catching up.

@@ -18,6 +18,7 @@ use super::files::{exists, read_key, read_public, write_text};
 use super::issuer::{Issuer, ca_file};
 use super::supplied::{is_supplied, set_aside};
 use super::{ClusterKeys, KeysError};
+use crate::host::unless_missing;
 use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage};
 use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
 use paxos_ssh_interface::transport::pki::identity;
@@ -278,6 +279,9 @@ impl Issuer {
         if has_switched {
             self.must_be_able_to_sign(role, CaStage::Retiring)?;
         }
+        // The rollback has not listed the users that it would lock out.
+        let paused = self.keys.directory.join(PAUSED);
+        unless_missing(fs::remove_file(&paused)).map_err(KeysError::file("remove", &paused))?;
         self.advance(|bundle| {
             restage(bundle, role, |stage| match stage {
                 CaStage::Next => None,

@@ -63,13 +63,10 @@ pub enum KeysError {
     Interrupted,
     #[error("{0} was not issued with these keys; {hint}", hint = self.hint())]
     NotIssued(String),
-    /// This user's certificate must not be renewed, because it has been revoked or its CA has been
-    /// replaced.
-    #[error(
-        "the certificate of {0} is revoked, or its CA was replaced; {hint}",
-        hint = self.hint()
-    )]
+    #[error("the certificate of {0} is revoked; {hint}", hint = self.hint())]
     Rejected(String),
+    #[error("the certificate of {0} is from a CA that was replaced; {hint}", hint = self.hint())]
+    CaReplaced(String),
     #[error("{0} is both a node and a person; {hint}", hint = self.hint())]
     Ambiguous(String),
     /// A CA cannot be revoked, because that would invalidate every certificate it signed.
@@ -121,10 +118,11 @@ impl Advise for KeysError {
                 )
             }
             Self::Interrupted => "run the same command again",
-            Self::NotIssued(_) => &ctl_hint!("{} shows the issued certificates", "keys list"),
+            Self::NotIssued(_) => &ctl_hint!("{} shows the issued certificates", "keys list --all"),
             Self::Rejected(name) => {
                 &ctl_hint!("issue a new one: {}", "keys issue {name} --role ROLE")
             }
+            Self::CaReplaced(name) => &ctl_hint!("renew it: {}", "keys renew --person {name}"),
             Self::Ambiguous(_) => "specify the serial number or the key file instead",
             Self::RevokedCa { role, .. } => &ctl_hint!("replace it: {}", "keys rotate --ca {role}"),
             Self::Locked { next, .. } | Self::RevokedKey { next, .. } => &decode(next),

@@ -1,8 +1,9 @@
 //! Lists and revokes certificates, using the records in the keys directory `keys/CLUSTER/`. Each
 //! operator may have a separate copy of this directory.
 //!
-//! The file `issued` has one line per certificate. The file `revoked` has one line per revocation,
-//! with its reason. `revoked` also has a line for each `keys revoke` command, so that an
+//! The certificates come from the [record](super::record). The oldest ones may have only a summary
+//! line in the file `issued`. The file `revoked` has one line per revocation, with its reason.
+//! `revoked` also has a line for each `keys revoke` command, so that an
 //! interrupted command can be resumed without revoking twice.
 //!
 //! A line is written before its certificate or revocation is distributed. If a crash truncates the
@@ -14,6 +15,7 @@
 use super::files::{append, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer, RANDOM_SERIALS};
 use super::nodes::NODE_KEY;
+use super::record::{Order, has_listed_ca};
 use super::{ClusterKeys, DAY, KeysError};
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
@@ -36,7 +38,10 @@ pub(crate) const REVOKED: &str = "revoked";
 /// nodes whose clocks are behind.
 const EXPIRY_MARGIN: Duration = DAY;
 
-/// A certificate from the file `issued`, with its status according to the trust bundle.
+/// The last second that RFC 3339 can write: the end of the year 9999.
+pub const LAST_SECOND: u64 = 253_402_300_799;
+
+/// A recorded certificate, with its status according to the trust bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issued {
     pub serial: u64,
@@ -93,8 +98,10 @@ pub enum Target {
     Serial(u64),
     /// The certificate with this key ID, whichever copy of the keys directory issued it.
     KeyId(String),
-    /// Every certificate of a person, or the key of a node.
+    /// Every certificate of a person, or every key of a node.
     Name(String),
+    /// Every key of the node with this name.
+    Node(String),
     /// Every certificate of a person, who need not be known to this copy of the keys directory.
     Person(String),
     /// The key with this SHA-256 fingerprint.
@@ -158,37 +165,69 @@ struct RevokeRequestRecord {
 }
 
 impl ClusterKeys {
-    /// Returns all issued certificates, oldest first.
+    /// Returns all recorded certificates, oldest first.
     pub fn issued(&self) -> Result<Vec<Issued>, KeysError> {
+        self.issued_where(|_| true)
+    }
+
+    /// Returns the certificates that show who has access, oldest first.
+    pub fn issued_and_current(&self, now: SystemTime) -> Result<Vec<Issued>, KeysError> {
+        let record = self.record()?;
+        let recorded = BTreeSet::from_iter(record.all().map(|(_, it)| it.key_id()));
+        let current = record.current(&self.bundle, now);
+        let current = BTreeSet::from_iter(current.iter().map(|(_, it)| it.key_id()));
+        let mut all = self.issued()?;
+        all.retain(|it| match recorded.contains(&*it.key_id) {
+            true => current.contains(&*it.key_id),
+            false => it.revoked_by.is_none() && it.valid_before > now,
+        });
+        Ok(all)
+    }
+
+    /// Returns the certificates whose owner is wanted. The owner is `None` for a node.
+    fn issued_where(
+        &self,
+        is_wanted: impl Fn(Option<&str>) -> bool,
+    ) -> Result<Vec<Issued>, KeysError> {
+        let revocations: Vec<RevocationRecord> = self.records()?;
+        let record = self.record()?;
+        let mut certificates = Vec::from_iter(record.all().filter(|(of, _)| is_wanted(of.user())));
+        certificates.sort_by_cached_key(|(of, it)| (Order::of(it), of.role(), it.serial()));
+
+        // Start with the certificates of which only a summary is left.
+        let recorded = BTreeSet::from_iter(certificates.iter().map(|(_, it)| it.key_id()));
         let text = read_optional(&self.directory.join(ISSUED))?.unwrap_or_default();
-        let records: Vec<RevocationRecord> = self.records()?;
         let mut all: Vec<Issued> = text.lines().filter_map(|line| self.issued_line(line)).collect();
-        let certificates = self.certificates()?;
+        all.retain(|it| is_wanted(it.person.as_deref()) && !recorded.contains(&*it.key_id));
         // If a revocation is recorded for every epoch after the first, then no CA was ever rotated.
-        let revoking: BTreeSet<u64> = records.iter().map(|record| record.epoch).collect();
+        let revoking: BTreeSet<u64> = revocations.iter().map(|it| it.epoch).collect();
         let was_never_rotated = (2..=self.bundle.epoch).all(|epoch| revoking.contains(&epoch));
         for issued in &mut all {
-            // Find the bundle entry that revokes the certificate. If the certificate itself was not
-            // archived, only the summary from the file `issued` is available.
-            let line = if let Some(certificate) = certificates.get(&issued.key_id) {
-                let mut trusted = self.bundle.ca_keys(issued.role);
-                let ca = certificate.signature_key();
-                issued.is_ca_trusted = Some(trusted.any(|key| key.key_data() == ca));
-                issued.permissions = self.grant_of(certificate).map(|grant| grant.rights);
-                self.revocation(issued.role, certificate)
-            } else {
-                issued.is_ca_trusted = was_never_rotated.then_some(true);
-                (self.bundle.revokes_issue(issued.role, issued.serial, &issued.key_id))
-                    .or_else(|| self.bundle.revokes_name(issued.person.as_deref()?, None))
-                    .or_else(|| self.bundle.revokes_key(&issued.key))
-            };
+            issued.is_ca_trusted = was_never_rotated.then_some(true);
+            let line = (self.bundle.revokes_issue(issued.role, issued.serial, &issued.key_id))
+                .or_else(|| self.bundle.revokes_name(issued.person.as_deref()?, None))
+                .or_else(|| self.bundle.revokes_key(&issued.key));
             issued.revoked_by = line.map(Revocation::to_string);
-            let record = records
-                .iter()
-                .rev()
-                .find(|record| Some(&record.what) == issued.revoked_by.as_ref());
-            issued.reason =
-                record.map(|record| record.reason.clone()).filter(|text| !text.is_empty());
+        }
+
+        let time = |seconds: u64| UNIX_EPOCH + Duration::from_secs(seconds.min(LAST_SECOND));
+        all.extend(certificates.into_iter().map(|(subject, it)| Issued {
+            serial: it.serial(),
+            key_id: it.key_id().to_owned(),
+            role: subject.role(),
+            person: subject.user().map(str::to_owned),
+            key: certify::print(&it.public_key().clone().into()),
+            valid_after: time(it.valid_after()),
+            valid_before: time(it.valid_before()),
+            revoked_by: self.revocation(subject.role(), it).map(Revocation::to_string),
+            reason: None,
+            permissions: self.grant_of(it).map(|grant| grant.rights),
+            is_ca_trusted: Some(has_listed_ca(&self.bundle, subject.role(), it)),
+        }));
+        let reasons = BTreeMap::from_iter(revocations.iter().map(|it| (&it.what, &it.reason)));
+        for issued in &mut all {
+            let reason = issued.revoked_by.as_ref().and_then(|line| reasons.get(line));
+            issued.reason = reason.filter(|it| !it.is_empty()).map(|it| it.to_string());
         }
         Ok(all)
     }
@@ -199,9 +238,7 @@ impl ClusterKeys {
     }
 
     fn issued_to(&self, name: &str) -> Result<Vec<Issued>, KeysError> {
-        let mut theirs = self.issued()?;
-        theirs.retain(|issued| issued.person.as_deref() == Some(name));
-        Ok(theirs)
+        self.issued_where(|owner| owner == Some(name))
     }
 
     /// Returns the lines of [`REVOKED`] that have the type `T`.
@@ -284,7 +321,7 @@ impl ClusterKeys {
         match target {
             Target::Person(name) if identity::is_person_name(name) => Ok(Some(name)),
             Target::Name(name) if !self.issued_to(name)?.is_empty() => {
-                if self.node_key(name)?.is_some() {
+                if !self.node_keys(name)?.is_empty() {
                     return Err(KeysError::Ambiguous(name.clone()));
                 }
                 Ok(Some(name))
@@ -317,7 +354,7 @@ impl ClusterKeys {
             }
             Target::KeyId(key_id) => Ok(vec![Revocation::KeyId(key_id.clone())]),
             Target::Fingerprint(print) => Ok(vec![self.revocation_of_key(print.clone())?]),
-            Target::Name(name) => self.revocations_of_node(name),
+            Target::Name(name) | Target::Node(name) => self.revocations_of_node(name),
             Target::Person(name) => Err(certify::IssueError::Name(name.clone()).into()),
             Target::File(path) => Ok(vec![self.revocation_of_file(path)?]),
         }
@@ -371,14 +408,14 @@ impl ClusterKeys {
         ca.map(|ca| ca.role).or(is_root.then_some(CaRole::Root))
     }
 
-    /// Returns the entries that revoke a node's key, and thereby all of its certificates. During a
-    /// key rotation, both the old and the new key are included. Keys from earlier rotations are
-    /// already revoked.
+    /// Returns the entries that revoke all keys of a node, and thereby all of its certificates. Of
+    /// the keys that are already revoked, only the last one is included.
     fn revocations_of_node(&self, name: &str) -> Result<Vec<Revocation>, KeysError> {
-        let key = self.node_key(name)?.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
-        let keys = [Some(key), self.replaced(name)?];
-        let line = |key| Revocation::Fingerprint(certify::print(&key));
-        Ok(keys.into_iter().flatten().map(line).collect())
+        let mut keys = self.node_keys(name)?;
+        let last = keys.pop().ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
+        keys.retain(|key| !self.revokes(key));
+        keys.push(last);
+        keys.iter().map(|key| self.revocation_of_key(certify::print(key))).collect()
     }
 
     fn revocations_of_person(
@@ -444,7 +481,8 @@ impl Issuer {
         prints.extend(generated.map(|key| certify::print(&key)));
         // The cluster's own CAs are never revoked here. They must be rotated instead.
         prints.retain(|print| self.keys.role_of(print).is_none());
-        wanted.extend(prints.into_iter().map(Revocation::Fingerprint));
+        let keys = prints.into_iter().map(Revocation::Fingerprint);
+        wanted.extend(Vec::from_iter(keys.filter(|line| !wanted.contains(line))));
 
         let known = &self.keys.bundle.revocations;
         let new: Vec<_> = wanted.iter().filter(|line| !known.contains(line)).cloned().collect();
@@ -508,12 +546,12 @@ mod tests {
         let bob = issue(&issuer, "bob", HOUR, now);
         let issued = issuer.keys().issued().unwrap();
         let roles: Vec<&str> = issued.iter().map(|issued| issued.role.name()).collect();
-        assert_eq!(roles, ["host", "peer", "operator", "operator", "operator", "operator"]);
-        assert_eq!(issued[3].person.as_deref(), Some("alice"));
+        assert_eq!(roles, ["operator", "operator", "operator", "operator", "host", "peer"]);
+        assert_eq!(issued[0].person.as_deref(), Some("alice"));
 
         let target = Target::Name("alice".to_owned());
         let revoked = issuer.revoke(&target, "laptop lost", now).unwrap();
-        let key = format!("key {}", issued[3].key);
+        let key = format!("key {}", issued[0].key);
         let name = revoked.lines()[2].clone();
         assert!(name.starts_with("name alice before-epoch 2-"), "{name}");
         let lines = [format!("serial operator {one}"), format!("serial operator {two}"), name, key];
@@ -536,7 +574,7 @@ mod tests {
             (by_serial.lines(), by_serial.epoch),
             (vec![format!("serial operator {bob}")], 3)
         );
-        let serial = issued[0].serial;
+        let serial = issued[4].serial;
         let host = issuer.revoke(&Target::Serial(serial), "", now).unwrap();
         assert_eq!(
             host.lines(),
@@ -670,7 +708,7 @@ mod tests {
         let (folder, issuer, now) = new_keys();
         let alice = issue(&issuer, "alice", HOUR, now);
         append(&folder.path().join(ISSUED), "2 bob@c/2 SHA2").unwrap();
-        let carol = issue(&issuer, "carol", HOUR, now);
+        let carol = issue(&issuer, "carol", HOUR, now + HOUR);
         let issued = issuer.keys().issued().unwrap();
         let serials: Vec<u64> = issued.iter().map(|issued| issued.serial).collect();
         assert_eq!(serials, [alice, carol]);
@@ -681,7 +719,8 @@ mod tests {
         let (folder, issuer, _) = new_keys();
         let bob = include_str!("../../../tests/library/cluster_version_7/bob-cert.pub");
         append(&folder.path().join("certificates"), &format!("\n{bob}")).unwrap();
-        assert!(issuer.keys().certificates().unwrap().contains_key("bob@c/1011848090374007"));
+        let reopened = ClusterKeys::open_existing(folder.path(), "c").unwrap();
+        assert_eq!(reopened.last_certificate("bob").unwrap().key_id(), "bob@c/1011848090374007");
 
         let sample = r#"{"request":"r","lines":["name alice before-epoch 2-9"]}"#;
         append(&folder.path().join("revoked"), &format!("\n{sample}\n")).unwrap();

@@ -4,7 +4,7 @@
 //! Each step is idempotent and crash-safe:
 //!
 //! * Files are written atomically.
-//! * A certificate is added to the list of issued certificates before it is distributed.
+//! * A certificate is added to the record before it is distributed.
 //! * A CA's key files are written before any bundle that lists the CA.
 //!
 //! An [`Issuer`] locks the directory against other `paxos-ctl` processes.
@@ -158,15 +158,14 @@ impl Issuer {
         self.signers.find(role, self.keys.signing_key(role)?)
     }
 
-    /// Writes a new certificate to `path`. The certificate is first added to the list of issued
-    /// certificates, so that it can be found and revoked even after a crash.
+    /// Writes a new certificate to `path`. The certificate is first added to the record, so that it
+    /// can be found and revoked even after a crash.
     pub(super) fn save_certificate(&self, path: &Path, new: &Certificate) -> Result<(), KeysError> {
-        self.archive(new, path)?;
-        self.record_issued(new)?;
+        self.archive(new)?;
         write_text(path, &certify::certificate_line(new))
     }
 
-    fn record_issued(&self, certificate: &Certificate) -> Result<(), KeysError> {
+    pub(super) fn record_issued(&self, certificate: &Certificate) -> Result<(), KeysError> {
         let path = self.keys.directory.join(ISSUED);
         let key = PublicKey::from(certificate.public_key().clone());
         let torn =

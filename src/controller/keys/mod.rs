@@ -13,7 +13,8 @@
 //!   certificate and OpenSSH configuration.
 //! * `nodes/NAME/`: a node's `node_key.pub`, `host-cert.pub` and `peer-cert.pub`.
 //! * `sidecars/NAME.yaml`: where a host's sidecar was installed.
-//! * `issued`, `certificates`, `revoked`: the records of certificates and revocations.
+//! * `certificates`: this copy's [`record`] of all certificates.
+//! * `issued`, `revoked`: what this copy has signed and revoked, and why.
 //! * `serial`: the counter that older releases of `paxos-ctl` use for certificate serial numbers.
 //! * `lock`: the lock file, with the holder's pid.
 //! * `.gitignore`: keeps the directory out of git.
@@ -30,7 +31,7 @@
 //! [`issuer`] creates the keys and signs bundles. `nodes` and [`people`] sign certificates, and
 //! [`signers`] loads the private keys for signing. [`issued`] lists and revokes certificates, and
 //! [`ca_stages`] implements the stages of a CA rotation. `openssh` writes the OpenSSH client files,
-//! and `archive` keeps replaced certificates. `newer` brings the directory up to date with the
+//! and `archive` stores the [`record`]. `newer` brings the directory up to date with the
 //! hosts, using `merge`. `inherited` keeps revocations across a restore. `supplied` recognises the
 //! operator's own keys. `files`, `lock`, `ignored` and `error` are helpers. `narrowing` revokes the
 //! earlier certificates of a user whose permissions are reduced. `repair` replaces lost CAs.
@@ -53,6 +54,7 @@ pub mod nodes;
 mod openssh;
 pub(crate) mod own_lines;
 pub mod people;
+pub(crate) mod record;
 pub(crate) mod repair;
 pub mod signers;
 pub(crate) mod supplied;
@@ -153,6 +155,7 @@ pub struct ClusterKeys {
     root: PublicKey,
     /// Whether `bundle` is a merge that has not been signed yet. It must not be delivered.
     pub needs_merge: bool,
+    record: archive::CachedRecord,
 }
 
 impl ClusterKeys {
@@ -267,9 +270,7 @@ impl ClusterKeys {
         role: CaRole,
         certificate: &Certificate,
     ) -> Option<&Revocation> {
-        let key = PublicKey::from(certificate.public_key().clone());
-        let issue = self.bundle.revokes_certificate(role, certificate);
-        issue.or_else(|| self.bundle.revokes_key(&certify::print(&key)))
+        record::revocation(&self.bundle, role, certificate)
     }
 }
 
@@ -292,7 +293,8 @@ fn read_keys(directory: &Path) -> Result<Option<ClusterKeys>, KeysError> {
         .map_err(|source| KeysError::Bundle { path, source })?;
     // Bundles from older releases list no root key. The key in `root.pub` then applies.
     let root = bundle.roots(&pinned).first().map_or(pinned.clone(), |root| PublicKey::clone(root));
-    Ok(Some(ClusterKeys { directory, bundle, signed_bundle, root, needs_merge: false }))
+    let record = archive::CachedRecord::default();
+    Ok(Some(ClusterKeys { directory, bundle, signed_bundle, root, needs_merge: false, record }))
 }
 
 /// Returns the cluster to which the keys in this directory belong, if there are any.
@@ -319,7 +321,7 @@ fn has_begun(certificate: &Certificate, now: SystemTime) -> bool {
     certificate.valid_after() <= now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-fn has_left(certificate: &Certificate, now: SystemTime, left: Duration) -> bool {
+pub(super) fn has_left(certificate: &Certificate, now: SystemTime, left: Duration) -> bool {
     let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     (now + left).as_secs() < certificate.valid_before()
 }

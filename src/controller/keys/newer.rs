@@ -5,14 +5,13 @@
 //! their [merge](super::merge). That bundle exists only in memory, and is not delivered, until the
 //! root key has signed it.
 
-use super::archive::ARCHIVE;
 use super::ca_stages::new_ca_file;
-use super::files::{read_optional, read_public};
+use super::files::read_public;
 use super::merge::{Conflict, OwnHistory, merge};
 use super::{ClusterKeys, Issuer, KeysError};
 use crate::host::{HostState, names};
 use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
-use paxos_ssh_interface::transport::pki::certify::{Certificate, PublicKey};
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
 use paxos_ssh_interface::transport::pki::identity;
 use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,11 +122,10 @@ impl ClusterKeys {
         if candidates.len() == 1 { candidates.pop() } else { None }
     }
 
-    /// Returns the fingerprints of the CAs that have signed the archived certificates.
+    /// Returns the fingerprints of the CAs that have signed the recorded certificates.
     pub(crate) fn past_signers(&self) -> Result<BTreeSet<String>, KeysError> {
-        let archive = read_optional(&self.directory.join(ARCHIVE))?.unwrap_or_default();
-        let all = archive.lines().filter_map(|line| Certificate::from_openssh(line.trim()).ok());
-        let signers: BTreeSet<_> = all.map(|it| it.signature_key().clone()).collect();
+        let record = self.record()?;
+        let signers: BTreeSet<_> = record.all().map(|(_, it)| it.signature_key().clone()).collect();
         Ok(signers.into_iter().map(|key| fingerprint(&key.into())).collect())
     }
 
@@ -169,6 +167,7 @@ impl ClusterKeys {
             bundle,
             signed_bundle: signed.unwrap_or(&self.signed_bundle).to_owned(),
             needs_merge: signed.is_none(),
+            record: self.record.clone(),
         }
     }
 }

@@ -7,9 +7,8 @@ use super::files::{
 };
 use super::issuer::{Issuer, new_serial};
 use super::newer::text_in;
-use super::{
-    ClusterKeys, DAY, KNOWN_HOSTS, KeyFile, KeysError, has_begun, is_valid_for, time_with_left,
-};
+use super::record::{Subject, is_accepted};
+use super::{ClusterKeys, DAY, KeyFile, KeysError, has_begun, is_valid_for, time_with_left};
 use crate::host::HostState;
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
@@ -123,16 +122,40 @@ impl ClusterKeys {
             || certified.is_some_and(|it| it.public_key() == key.key_data())
     }
 
-    /// Returns the key that this directory has recorded for the node, unless it is revoked.
-    pub(crate) fn unrevoked_key(&self, name: &str) -> Option<PublicKey> {
-        self.node_key(name).ok()?.filter(|key| !self.revokes(key))
+    /// Returns all keys that were certified for the node `name`, with its current key last.
+    pub(crate) fn node_keys(&self, name: &str) -> Result<Vec<PublicKey>, KeysError> {
+        let record = self.record()?;
+        let subject = Subject::Host(name.to_owned());
+        let mut certificates = Vec::from_iter(record.of(&subject));
+        // A compromised host may once have presented the public key of another node or of a user.
+        certificates.retain(|own| {
+            let mut others =
+                record.all().filter(|(of, _)| **of != subject && of.role() != CaRole::Peer);
+            others.all(|(_, other)| other.public_key() != own.public_key())
+        });
+        certificates.sort_by_key(|it| it.valid_after());
+        let recorded = certificates.iter().map(|it| PublicKey::from(it.public_key().clone()));
+        let current = self.node_key(name)?;
+        let replaced = if current.is_some() { self.replaced(name)? } else { None };
+        let mut keys: Vec<PublicKey> = Vec::new();
+        for key in recorded.chain(replaced).chain(current) {
+            keys.retain(|it| it.key_data() != key.key_data());
+            keys.push(key);
+        }
+        Ok(keys)
     }
 
-    /// Returns the key in the newest trusted certificate of the node `id`. `known` holds peer
-    /// certificates from the hosts.
-    pub(crate) fn certified_key(&self, id: NodeId, known: &BTreeSet<&str>) -> Option<PublicKey> {
-        let certificates = known.iter().filter_map(|line| self.peer_certificate(line, id));
-        Some(certificates.max_by_key(Certificate::valid_after)?.public_key().clone().into())
+    /// Returns the node's last key that is not revoked.
+    pub(crate) fn unrevoked_key(&self, name: &str) -> Option<PublicKey> {
+        self.node_keys(name).ok()?.into_iter().rfind(|key| !self.revokes(key))
+    }
+
+    /// Returns the key in the newest certificate of the node `id` that the other nodes accept.
+    pub(crate) fn certified_key(&self, id: NodeId) -> Result<Option<PublicKey>, KeysError> {
+        let record = self.record()?;
+        let all = record.of(&Subject::Peer(id.0));
+        let accepted = all.filter(|it| is_accepted(&self.bundle, CaRole::Peer, it));
+        Ok(accepted.max_by_key(|it| it.valid_after()).map(|it| it.public_key().clone().into()))
     }
 
     /// Returns whether the node has a trusted peer certificate for one of `ids`.
@@ -281,19 +304,14 @@ impl ClusterKeys {
 }
 
 impl Issuer {
-    /// Records the key that a node has now, if another copy of the keys directory has added the
-    /// node or replaced its key. `known` holds peer certificates from the hosts.
-    pub(crate) fn learn_node_key(
-        &self,
-        name: &str,
-        id: NodeId,
-        known: &BTreeSet<&str>,
-    ) -> Result<(), KeysError> {
+    /// Saves the key that a node has now, if another copy of the keys directory has added the node
+    /// or replaced its key.
+    pub(crate) fn learn_node_key(&self, name: &str, id: NodeId) -> Result<(), KeysError> {
         let path = self.keys.node_path(name, NODE_KEY);
         if read_optional(&path)?.is_some_and(|line| !self.keys.is_revoked(&line)) {
             return Ok(());
         }
-        match self.keys.certified_key(id, known) {
+        match self.keys.certified_key(id)? {
             Some(key) => self.record_node_key(name, &key),
             None => Ok(()),
         }
@@ -302,8 +320,7 @@ impl Issuer {
     /// Records `key` as the node's current key.
     pub(crate) fn record_node_key(&self, name: &str, key: &PublicKey) -> Result<(), KeysError> {
         make_directory(&self.keys.directory.join("nodes").join(name))?;
-        write_text(&self.keys.node_path(name, NODE_KEY), &certify::public_line(key))?;
-        self.ensure_file(KNOWN_HOSTS, &self.keys.known_hosts()?)
+        write_text(&self.keys.node_path(name, NODE_KEY), &certify::public_line(key))
     }
 
     /// Signs a node's host and peer certificates, unless the existing certificates are current.

@@ -1,14 +1,15 @@
 //! Generates the known_hosts and ssh_config files with which OpenSSH connects to a cluster.
 
-use super::files::read_key;
-use super::nodes::NODE_KEY;
-use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, own_lines};
+use super::record::has_listed_ca;
+use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, has_left, own_lines};
 use paxos_ssh_interface::transport::client::SILENT_AFTER;
 use paxos_ssh_interface::transport::client::config_text::{ANY_NODE, Subject, escape_tokens};
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
 use paxos_ssh_interface::transport::pki::identity;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How a node is reached, for the ssh_config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,20 +70,29 @@ impl ClusterKeys {
         ConfigFiles { known_hosts, config, ..own }
     }
 
-    /// Returns the node keys in the keys directory that are revoked.
+    /// Returns the revoked keys of nodes, including the keys that have been replaced.
     pub fn revoked_nodes(&self) -> Result<Vec<PublicKey>, KeysError> {
-        let mut revoked = Vec::new();
-        for node in self.node_directories()? {
-            revoked.extend(read_key(&node.join(NODE_KEY))?.filter(|key| self.revokes(key)));
-        }
-        Ok(revoked)
+        self.revoked_nodes_valid_after(UNIX_EPOCH)
+    }
+
+    /// Returns the revoked keys for which a trusted CA has signed a node's certificate that expires
+    /// after `time`.
+    fn revoked_nodes_valid_after(&self, time: SystemTime) -> Result<Vec<PublicKey>, KeysError> {
+        let record = self.record()?;
+        let certificates = record.all().filter(|(subject, it)| {
+            subject.user().is_none()
+                && has_listed_ca(&self.bundle, subject.role(), it)
+                && has_left(it, time, Duration::ZERO)
+        });
+        let keys = BTreeSet::from_iter(certificates.map(|(_, it)| it.public_key().clone()));
+        Ok(keys.into_iter().map(PublicKey::from).filter(|key| self.revokes(key)).collect())
     }
 
     /// Returns the content of known_hosts: the cluster's host CAs and revoked host keys. With this
     /// file, OpenSSH can verify a node even on the first connection. OpenSSH rejects a revoked key
     /// even if the key has a valid certificate.
     ///
-    /// Fails if a node's public key is unreadable. Also fails if known_hosts would be created at a
+    /// Fails if the record is unreadable. Also fails if known_hosts would be created at a
     /// path that ssh_config syntax cannot express, because no client could then use the file.
     pub fn known_hosts(&self) -> Result<String, KeysError> {
         let path = self.directory.join(KNOWN_HOSTS);
@@ -95,7 +105,7 @@ impl ClusterKeys {
             let comment = certify::ca_comment(CaRole::Host, cluster);
             format!("@cert-authority *.{cluster}.paxos {} {comment}\n", line.trim_end())
         });
-        let revoked = self.revoked_nodes()?.into_iter().map(|key| {
+        let revoked = self.revoked_nodes_valid_after(SystemTime::now())?.into_iter().map(|key| {
             let line = certify::public_line(&key);
             format!("@revoked *.{cluster}.paxos {}\n", line.trim_end())
         });

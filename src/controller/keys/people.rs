@@ -1,13 +1,19 @@
-//! The directory `people/`: the keys and certificates of people and applications.
+//! Issues and renews the certificates of people and applications.
+//!
+//! The [record](super::record) decides what a name's next certificate says. The directory `people/`
+//! holds the generated keys, and the certificates that this copy has handed out.
 
-use super::files::{exists, list, parse_public, read_certificate, read_optional, write_text};
+use super::files::{exists, list, parse_public, read_certificate, read_optional};
 use super::issuer::{Issuer, ensure_private, new_serial};
+use super::record::{ORDER_EXTENSION, Order, Subject, has_listed_ca};
 use super::{ClusterKeys, DAY, KeysError, OPERATOR, has_left, is_valid_for, time_with_left};
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::certify::{
     self, BACKDATE, Certificate, IssueError, PersonGrant, PrivateKey, PublicKey, Validity,
 };
+use paxos_ssh_interface::transport::pki::checks::check_signature;
 use paxos_ssh_interface::transport::pki::identity::{self, ListedKey};
+use paxos_ssh_interface::transport::pki::revoked_names::EPOCH_EXTENSION;
 use paxos_ssh_interface::transport::pki::rights::Rights;
 use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use std::path::PathBuf;
@@ -45,6 +51,14 @@ pub struct IssuedPerson {
     pub valid_before: SystemTime,
 }
 
+/// The contents of a name's newest certificate.
+pub struct Terms {
+    pub grant: PersonGrant,
+    pub lifetime: Duration,
+    /// The certified key, unless it is revoked.
+    pub key: Option<PublicKey>,
+}
+
 impl ClusterKeys {
     /// Returns the private key and certificate with which a client logs in as this person. Fails
     /// when they are missing, or the key is readable by others.
@@ -55,11 +69,37 @@ impl ClusterKeys {
         Ok((key, certificate.ok_or_else(|| KeysError::malformed(&path, "it is missing"))?))
     }
 
-    /// Returns whether the keys directory has a certificate for this person.
+    /// Returns whether the record has a certificate for this person.
     pub fn has_person(&self, name: &str) -> Result<bool, KeysError> {
-        // Validate the name before using it in a path.
-        Ok(identity::is_person_name(name)
-            && read_certificate(&self.person_path(name, CERTIFICATE))?.is_some())
+        Ok(self.newest_certificate(name)?.is_some())
+    }
+
+    /// Returns the certificate that decides the key, the permissions and the lifetime of `name`.
+    pub(crate) fn newest_certificate(&self, name: &str) -> Result<Option<Certificate>, KeysError> {
+        // Each copy of the keys directory may have its own key for the operator.
+        if name == OPERATOR {
+            return self.handed_out(name);
+        }
+        Ok(self.record()?.newest(&self.bundle, &Subject::User(name.to_owned())).cloned())
+    }
+
+    /// Like [`ClusterKeys::newest_certificate`], but treats an unreadable record as empty.
+    pub(crate) fn last_certificate(&self, name: &str) -> Option<Certificate> {
+        self.newest_certificate(name).ok().flatten()
+    }
+
+    /// Reads the certificate of `name` in `people/`. The name must be valid.
+    pub(crate) fn handed_out(&self, name: &str) -> Result<Option<Certificate>, KeysError> {
+        read_certificate(&self.person_path(name, CERTIFICATE))
+    }
+
+    /// Returns what `name` has now, or `None` if the name is new or has been revoked.
+    pub fn terms_of(&self, name: &str) -> Result<Option<Terms>, KeysError> {
+        let newest = self.newest_certificate(name)?.filter(|it| !self.revokes_holder(it));
+        Ok(newest.and_then(|it| {
+            let key = Some(it.public_key().clone().into()).filter(|key| !self.revokes(key));
+            Some(Terms { grant: self.grant_of(&it)?, lifetime: chosen_lifetime(&it), key })
+        }))
     }
 
     /// Returns whether the operator has a valid certificate that is not due for renewal.
@@ -83,21 +123,30 @@ impl ClusterKeys {
     /// Returns when a person's certificate is due for renewal, or `None` if they have no
     /// certificate.
     pub(crate) fn person_is_due_at(&self, name: &str) -> Result<Option<SystemTime>, KeysError> {
-        let certificate = read_certificate(&self.person_path(name, CERTIFICATE))?;
+        let certificate = self.newest_certificate(name)?;
         Ok(certificate.and_then(|one| time_with_left(&one, left_when_due(name, &one))))
     }
 
-    /// Returns the name and certificate of each person whose certificate is trusted and unexpired.
+    /// Returns the users whose certificates may be signed again without being named, each with
+    /// the newest certificate. That certificate must be valid, and this copy must have handed out
+    /// one for the same key with at least its permissions. Anything else in the record may have
+    /// been signed with a stolen CA key.
     fn valid_people(&self, now: SystemTime) -> Result<Vec<(String, Certificate)>, KeysError> {
         let mut valid = Vec::new();
         for path in list(&self.directory.join("people"))? {
             let name = path.file_name().and_then(|name| name.to_str());
             let Some(name) = name.and_then(|name| name.strip_suffix(CERTIFICATE)) else { continue };
-            let Some(certificate) = read_certificate(&path)? else { continue };
-            if has_left(&certificate, now, Duration::ZERO)
-                && self.is_trusted(CaRole::Operator, &certificate)
+            let Some((own, newest)) = read_certificate(&path)?.zip(self.newest_certificate(name)?)
+            else {
+                continue;
+            };
+            let grants = self.grant_of(&own).zip(self.grant_of(&newest));
+            if own.public_key() == newest.public_key()
+                && grants.is_some_and(|(own, newest)| own.covers(&newest))
+                && has_left(&newest, now, Duration::ZERO)
+                && self.is_trusted(CaRole::Operator, &newest)
             {
-                valid.push((name.to_owned(), certificate));
+                valid.push((name.to_owned(), newest));
             }
         }
         Ok(valid)
@@ -110,7 +159,7 @@ impl ClusterKeys {
     }
 
     /// Returns whether this directory has the private half of a person's `key`.
-    pub(crate) fn has_private_key(&self, name: &str, key: &PublicKey) -> bool {
+    pub fn has_private_key(&self, name: &str, key: &PublicKey) -> bool {
         self.generated_key(name).is_some_and(|own| own.key_data() == key.key_data())
     }
 
@@ -128,18 +177,27 @@ impl ClusterKeys {
         if own.public_key().key_data() == key.key_data() { read_optional(&path) } else { Ok(None) }
     }
 
-    /// Returns a person's newest certificate, for renewing it or handing it out. Fails if it is
-    /// missing, revoked or from an untrusted CA.
-    pub(crate) fn deliverable_certificate(&self, name: &str) -> Result<Certificate, KeysError> {
-        // Validate the name before using it in a path.
-        let newest = if identity::is_person_name(name) {
-            read_certificate(&self.person_path(name, CERTIFICATE))?
-        } else {
-            None
-        };
+    /// Returns a person's newest certificate, for renewing it. Fails if it is missing or revoked.
+    /// Its CA may have been replaced.
+    fn renewable_certificate(&self, name: &str) -> Result<Certificate, KeysError> {
+        let newest = self.newest_certificate(name)?;
         let newest = newest.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
-        if !self.is_trusted(CaRole::Operator, &newest) {
+        let role = CaRole::Operator;
+        let signer = PublicKey::from(newest.signature_key().clone());
+        let is_genuine = (has_listed_ca(&self.bundle, role, &newest) || self.revokes(&signer))
+            && check_signature(&newest, [&signer].into_iter(), role.name(), "").is_ok();
+        if !is_genuine || self.revocation(role, &newest).is_some() {
             return Err(KeysError::Rejected(name.to_owned()));
+        }
+        Ok(newest)
+    }
+
+    /// Returns a person's newest certificate, for handing it out. Fails if it is missing, revoked
+    /// or from a CA that has been replaced.
+    pub(crate) fn deliverable_certificate(&self, name: &str) -> Result<Certificate, KeysError> {
+        let newest = self.renewable_certificate(name)?;
+        if !has_listed_ca(&self.bundle, CaRole::Operator, &newest) {
+            return Err(KeysError::CaReplaced(name.to_owned()));
         }
         Ok(newest)
     }
@@ -147,16 +205,16 @@ impl ClusterKeys {
     /// Returns whether a person's next certificate needs a new key pair, because the key that this
     /// directory generated is revoked.
     ///
-    /// The key also counts as revoked if its certificate was revoked by name. That revocation may
+    /// The key also counts as revoked if all its certificates were revoked by name. That revocation may
     /// have been signed in another copy of the keys directory, which did not know the key and so
     /// could not revoke it. This rule does not apply to a key in `plain_keys`, which logs in
     /// without a certificate.
     pub fn must_replace_key(&self, name: &str, plain_keys: &[ListedKey]) -> bool {
         let Some(key) = self.generated_key(name) else { return false };
-        let certificate = read_certificate(&self.person_path(name, CERTIFICATE)).ok().flatten();
-        let is_name_revoked = certificate.is_some_and(|it| {
-            it.public_key() == key.key_data() && self.bundle.revokes_holder(&it).is_some()
-        });
+        let record = self.record().unwrap_or_default();
+        let own =
+            Vec::from_iter(record.of_user(name).filter(|it| it.public_key() == key.key_data()));
+        let is_name_revoked = !own.is_empty() && own.iter().all(|it| self.revokes_holder(it));
         let is_plain = plain_keys.iter().any(|it| it.key.key_data() == key.key_data());
         self.revokes(&key) || (is_name_revoked && !is_plain)
     }
@@ -244,8 +302,11 @@ impl Issuer {
             }
         };
         self.must_not_be_revoked(name, &subject, "certify another key")?;
-        let signed =
-            self.sign_person(bundle, grant, &subject, Validity::starting(now, lifetime))?;
+        let previous = self.keys.newest_certificate(name)?;
+        let previous = previous.filter(|it| bundle.revokes_holder(it).is_none());
+        let order = Order::chosen(now, previous.as_ref());
+        let validity = Validity::starting(now, lifetime);
+        let signed = self.sign_person(bundle, grant, &subject, validity, order)?;
         let certificate = self.keys.person_path(name, CERTIFICATE);
         let serial = signed.serial();
         let key_id = signed.key_id().to_owned();
@@ -259,66 +320,76 @@ impl Issuer {
         grant: &PersonGrant,
         subject: &PublicKey,
         validity: Validity,
+        order: Order,
     ) -> Result<Certificate, KeysError> {
         let name = &grant.name;
         let cluster = &self.keys.bundle.cluster;
         let signer = self.ca(CaRole::Operator)?;
         let serial = new_serial();
-        let stamps = bundle.revocation_stamps(name);
-        let signed = certify::person_certificate_after(
-            stamps, &signer, subject, grant, cluster, serial, validity,
+        let mut extensions = vec![(ORDER_EXTENSION, order.to_string())];
+        extensions.extend(bundle.revocation_stamps(name).map(|stamps| (EPOCH_EXTENSION, stamps)));
+        let signed = certify::person_certificate_with(
+            extensions, &signer, subject, grant, cluster, serial, validity,
         )?;
-        self.save_person(name, &signed)?;
+        self.archive(&signed)?;
+        self.hand_out(name, &signed)?;
         Ok(signed)
     }
 
-    /// Saves a person's newest certificate and its public key.
-    pub(crate) fn save_person(
-        &self,
-        name: &str,
-        certificate: &Certificate,
-    ) -> Result<(), KeysError> {
+    /// Saves a person's certificate and its public key in `people/`.
+    pub(crate) fn hand_out(&self, name: &str, certificate: &Certificate) -> Result<(), KeysError> {
         let key = PublicKey::from(certificate.public_key().clone());
-        write_text(&self.keys.person_path(name, ".pub"), &certify::public_line(&key))?;
-        self.save_certificate(&self.keys.person_path(name, CERTIFICATE), certificate)
+        self.ensure_file(&format!("people/{name}.pub"), &certify::public_line(&key))?;
+        let line = certify::certificate_line(certificate);
+        self.ensure_file(&format!("people/{name}{CERTIFICATE}"), &line)
     }
 
-    /// Renews a certificate that is due or expired, keeping its permissions and lifetime. Returns
-    /// whether it was renewed. Fails if the certificate is missing, revoked or from an untrusted
-    /// CA.
+    /// Renews a certificate that is due, expired or not from the current CA, keeping its
+    /// permissions and lifetime. Returns whether it was renewed. Fails if the certificate is
+    /// missing or revoked.
     pub(crate) fn renew_person_if_due(
         &self,
         name: &str,
         now: SystemTime,
     ) -> Result<bool, KeysError> {
-        let old = self.keys.deliverable_certificate(name)?;
-        if is_valid_for(&old, now, left_when_due(name, &old)) {
+        let old = self.keys.renewable_certificate(name)?;
+        if !is_valid_for(&old, now, left_when_due(name, &old)) {
+            self.sign_again(name, &old, renewed(&old, now))?;
+        } else if !self.keys.is_from_current_ca(CaRole::Operator, &old) {
+            self.sign_again(name, &old, same_dates(&old, now))?;
+        } else {
+            self.hand_out(name, &old)?;
             return Ok(false);
         }
-        let signed = self.sign_again(&[(name.to_owned(), old)], |old| renewed(old, now))?;
-        // `sign_again` skips a certificate if the name inside it does not match its file name.
-        if signed.is_empty() { Err(KeysError::NotIssued(name.to_owned())) } else { Ok(true) }
+        Ok(true)
     }
 
-    /// Reissues the certificates that were not signed by the current CA, and returns their owners'
-    /// names. Revoked and expired certificates are skipped.
-    ///
-    /// Each new certificate has the same permissions and validity dates as the old certificate. The
-    /// start date is kept too, because a later renewal derives the lifetime from the two dates.
+    /// Renews a certificate with a new `lifetime`. Fails if it is missing or revoked.
+    pub(crate) fn renew_person(&self, name: &str, lifetime: Duration) -> Result<(), KeysError> {
+        let old = self.keys.renewable_certificate(name)?;
+        self.sign_again(name, &old, Validity::starting(SystemTime::now(), lifetime))
+    }
+
+    /// Gives the users in `people/` certificates from the current CA, and returns the names of
+    /// those who had none. Revoked and expired certificates are skipped.
     pub(crate) fn recertify_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
-        let mut outdated = self.keys.valid_people(now)?;
-        outdated.retain(|(_, old)| !self.keys.is_from_current_ca(CaRole::Operator, old));
-        let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        let same_dates = |old: &Certificate| {
-            let left = Duration::from_secs(old.valid_before()).saturating_sub(since_1970);
-            let after = Duration::from_secs(old.valid_after()).min(since_1970);
-            Validity { after: UNIX_EPOCH + after, before: now + left.min(LIFETIME_MAX) }
-        };
-        self.sign_again(&outdated, same_dates)
+        let is_current = |it: &Certificate| self.keys.is_from_current_ca(CaRole::Operator, it);
+        let mut names = Vec::new();
+        for (name, newest) in self.keys.valid_people(now)? {
+            if !is_current(&newest) {
+                self.sign_again(&name, &newest, same_dates(&newest, now))?;
+            } else if self.keys.handed_out(&name)?.is_some_and(|it| is_current(&it)) {
+                continue;
+            } else {
+                self.hand_out(&name, &newest)?;
+            }
+            names.push(name);
+        }
+        Ok(names)
     }
 
-    /// Renews all people's certificates, keeping their permissions and lifetimes, and returns the
-    /// names. Revoked and expired certificates are skipped, and so are the names in `except`.
+    /// Renews the certificates of the users in `people/`, and returns the names. Revoked and
+    /// expired certificates are skipped, and so are the names in `except`.
     pub(crate) fn renew_people(
         &self,
         except: &[String],
@@ -326,25 +397,18 @@ impl Issuer {
     ) -> Result<Vec<String>, KeysError> {
         let mut people = self.keys.valid_people(now)?;
         people.retain(|(name, _)| !except.contains(name));
-        self.sign_again(&people, |old| renewed(old, now))
+        for (name, old) in &people {
+            self.sign_again(name, old, renewed(old, now))?;
+        }
+        Ok(people.into_iter().map(|(name, _)| name).collect())
     }
 
-    /// Reissues each certificate with the same key and permissions, and the dates that `validity`
-    /// returns. Returns the names of the people whose certificates were reissued.
-    fn sign_again(
-        &self,
-        people: &[(String, Certificate)],
-        validity: impl Fn(&Certificate) -> Validity,
-    ) -> Result<Vec<String>, KeysError> {
-        let mut names = Vec::new();
-        for (name, old) in people {
-            let grant = PersonGrant::of(old, &self.keys.bundle.cluster);
-            let Some(grant) = grant.filter(|grant| grant.name == *name) else { continue };
-            let subject = PublicKey::from(old.public_key().clone());
-            self.sign_person(&self.keys.bundle, &grant, &subject, validity(old))?;
-            names.push(name.clone());
-        }
-        Ok(names)
+    /// Signs a certificate with the same key, permissions and restrictions as `old`.
+    fn sign_again(&self, name: &str, old: &Certificate, valid: Validity) -> Result<(), KeysError> {
+        let grant = self.keys.grant_of(old).filter(|grant| grant.name == name);
+        let grant = grant.ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
+        let subject = PublicKey::from(old.public_key().clone());
+        self.sign_person(&self.keys.bundle, &grant, &subject, valid, Order::renewed(old)).map(drop)
     }
 }
 
@@ -368,7 +432,21 @@ fn left_when_due(name: &str, certificate: &Certificate) -> Duration {
 
 /// Returns a validity period that starts at `now` and is as long as that of `old`.
 fn renewed(old: &Certificate, now: SystemTime) -> Validity {
-    Validity::starting(now, lifetime_of(old).saturating_sub(BACKDATE).min(LIFETIME_MAX))
+    Validity::starting(now, chosen_lifetime(old))
+}
+
+/// Returns the lifetime that was asked for, which does not include the backdating.
+fn chosen_lifetime(certificate: &Certificate) -> Duration {
+    lifetime_of(certificate).saturating_sub(BACKDATE).clamp(Duration::from_secs(1), LIFETIME_MAX)
+}
+
+/// Returns the validity period of `old`. The start is kept too, because a later renewal derives the
+/// lifetime from the two dates.
+fn same_dates(old: &Certificate, now: SystemTime) -> Validity {
+    let since_1970 = now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let left = Duration::from_secs(old.valid_before()).saturating_sub(since_1970);
+    let after = Duration::from_secs(old.valid_after()).min(since_1970);
+    Validity { after: UNIX_EPOCH + after, before: now + left.min(LIFETIME_MAX) }
 }
 
 #[cfg(test)]

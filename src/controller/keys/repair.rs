@@ -7,7 +7,7 @@
 use super::ca_stages::restage;
 use super::issuer::ca_file;
 use super::merge::merge;
-use super::{Issuer, KeysError};
+use super::{ClusterKeys, Issuer, KeysError};
 use paxos_ssh_interface::transport::pki::bundle::{Ca, CaRole, CaStage, fingerprint};
 use paxos_ssh_interface::transport::pki::certify::PublicKey;
 use paxos_ssh_interface::transport::pki::identity::TrustError;
@@ -55,6 +55,11 @@ pub(crate) enum Signer {
 impl TrustRepair {
     pub(crate) fn epoch(&self) -> u64 {
         self.bundle.epoch
+    }
+
+    /// Returns `keys` as they are in the middle of the repair, when the dropped CAs still count.
+    pub(crate) fn applied_to(&self, keys: &ClusterKeys) -> ClusterKeys {
+        keys.with_bundle(self.bundle.clone(), None)
     }
 
     /// Returns whether the nodes stop trusting a CA of this role.

@@ -261,6 +261,10 @@ fn remove(observed: &SidecarFacts, plan: &mut Plan) {
             let withdrawn = changes(&before, &Grants::new());
             plan.steps.push(step(observed, SidecarAction::Remove, withdrawn));
         }
+        Err(Failure { message, .. }) if !observed.sidecar.has_login() => plan.notes.push(format!(
+            "{message}, so it is revoked, but not uninstalled; to uninstall it, deploy with that \
+             copy"
+        )),
         Err(Failure { message, .. }) => plan.notes.push(format!(
             "{message}; a later deploy removes it. If the host is gone for good, delete {} once \
              its certificates are revoked",

@@ -111,7 +111,7 @@ fn certificates_are_reissued_under_the_same_cas(cluster: &Cluster) {
     cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
     // Counts the host, peer and operator certificates that have been issued so far.
     let issued_counts = || {
-        let listed = cluster.keys(&["list", "-o", "json"]).expect(0).json();
+        let listed = cluster.keys(&["list", "--all", "-o", "json"]).expect(0).json();
         let all = listed["issued"].as_array().unwrap().clone();
         ["host", "peer", "operator"]
             .map(|role| all.iter().filter(|entry| entry["role"] == role).count())

@@ -17,6 +17,7 @@ mod keys_directory;
 mod many_revocations;
 mod misleading_names;
 mod names;
+mod record;
 mod renewals;
 mod repair;
 mod resume;

@@ -11,18 +11,18 @@ use support::{CLUSTER, Cluster, CommandOutput, run};
 /// Runs `paxos-ctl` with the keys directory `keys`. In `line`, `@` stands for the cluster's
 /// directory.
 #[track_caller]
-fn ctl(cluster: &Cluster, keys: &str, line: &str) -> CommandOutput {
+pub(super) fn ctl(cluster: &Cluster, keys: &str, line: &str) -> CommandOutput {
     let line = line.replace('@', cluster.path("").to_str().unwrap());
     ctl_with_keys(cluster, &cluster.path(keys), &Vec::from_iter(line.split(' ')))
 }
 
 /// Writes `key` with the credentials in `folder`, and returns the exit code of `ssh`.
-fn put(cluster: &Cluster, folder: &str, key: &str) -> i32 {
+pub(super) fn put(cluster: &Cluster, folder: &str, key: &str) -> i32 {
     let mut ssh = cluster.ssh_with(&cluster.path(folder).join("ssh_config"));
     run(ssh.args(["node1", "paxos", "put", key, "v"]), b"").code()
 }
 
-fn read(cluster: &Cluster, file: &str) -> String {
+pub(super) fn read(cluster: &Cluster, file: &str) -> String {
     fs::read_to_string(cluster.path(file)).unwrap()
 }
 
@@ -66,7 +66,7 @@ fn a_narrowing_that_was_not_delivered_is_finished_by_repeating_or_resuming_it() 
         let bundle = cluster.directory("node1").join("keys/bundle");
         fs::rename(&bundle, cluster.path("aside")).unwrap();
         fs::create_dir_all(bundle.join("in-the-way")).unwrap();
-        ctl(&cluster, "keys", narrow).expect(1);
+        ctl(&cluster, "keys", &format!("{narrow} --offline")).expect(1);
         fs::remove_dir_all(&bundle).unwrap();
         fs::rename(cluster.path("aside"), &bundle).unwrap();
         assert_eq!(put(&cluster, "old", "private/k"), 0);
@@ -84,11 +84,15 @@ fn an_outdated_copy_hands_out_no_revoked_credentials() {
     ctl(&cluster, "keys", issue).expect(0);
     copy_keys_directory(&cluster, &cluster.path("job"));
     ctl(&cluster, "keys", "keys revoke app").expect(0);
-    ctl(&cluster, "keys", issue).expect(0);
     for line in ["k8s secret app", "keys renew --write-to app=@app"] {
         let output = ctl(&cluster, "job", line).expect(exit::BAD_SETTINGS).output();
         assert!(output.contains("is revoked") && !output.contains("PRIVATE KEY"), "{output}");
     }
+    ctl(&cluster, "keys", issue).expect(0);
+    let output = ctl(&cluster, "job", "k8s secret app").expect(exit::BAD_SETTINGS).output();
+    assert!(output.contains("lacks the private key") && !output.contains("PRIVATE KEY"));
+    // The folder has the new key, so the job can renew its certificate.
+    ctl(&cluster, "job", "keys renew --write-to app=@app").expect(0);
     assert_eq!(put(&cluster, "app", "k"), 0);
 }
 

@@ -15,7 +15,7 @@ mod batch;
 mod candidates;
 mod commands;
 mod credentials;
-mod deployed;
+pub mod deployed;
 mod documented_examples;
 mod failover;
 mod http_protocol;

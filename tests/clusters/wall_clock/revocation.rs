@@ -49,7 +49,7 @@ fn revoking_a_user_disconnects_that_user_from_every_node_and_no_other_client() {
 }
 
 fn list_and_diagnose_report_the_revocation(cluster: &Cluster) {
-    let listed = cluster.keys(&["list", "-o", "json"]).expect(0).json();
+    let listed = cluster.keys(&["list", "--all", "-o", "json"]).expect(0).json();
     let entries = listed["issued"].as_array().unwrap();
     let alice = entries.iter().find(|entry| entry["person"] == "alice").expect("alice is listed");
     assert_eq!((&alice["revoked"], &alice["reason"]), (&true.into(), &"laptop lost".into()));

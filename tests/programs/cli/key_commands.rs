@@ -74,10 +74,10 @@ fn control_characters_in_a_revocation_reason_are_escaped_in_the_table_but_not_in
     let line = format!("keys revoke app my.yaml --reason {}", shell_words::quote(reason));
     let revoked = ctl(home.path(), &line);
     assert_eq!(exit_code(&revoked), 0, "{}", all_output(&revoked));
-    let listed = ctl(home.path(), "keys list my.yaml");
+    let listed = ctl(home.path(), "keys list --all my.yaml");
     let row = text(&listed.stdout).lines().find(|line| line.contains("app@mine")).unwrap();
     assert!(row.ends_with("lost\\n9  \\x1B[31m${HOME} \"%s\""), "{row:?}");
-    let json = ctl(home.path(), "keys list my.yaml -o json");
+    let json = ctl(home.path(), "keys list --all my.yaml -o json");
     let json: Value = serde_json::from_slice(&json.stdout).unwrap();
     let reasons = json["issued"].as_array().unwrap().iter().map(|issued| &issued["reason"]);
     assert!(reasons.into_iter().any(|listed| listed == reason), "{json}");

@@ -5,6 +5,7 @@
 //! and holds the permissions that were last applied.
 
 use crate::apply::kubernetes::ApplicationSecret;
+use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::rotation::commands::KeyManager;
 use crate::facts::cluster::{Cluster, StepCallback};
 use crate::keys::files::{list, write_text};
@@ -88,8 +89,7 @@ pub fn revoke(
     on_step: StepCallback<'_>,
 ) -> Result<(), Failure> {
     let manager = KeyManager::of(cluster);
-    let (mut issuer, _) = manager.issuer()?;
-    manager.catch_up_with_names(&issuer, &[name])?;
+    let (mut issuer, _) = manager.issuer_for(&[name])?;
     // An operator who keeps the root key offline has to revoke the name by hand.
     if !is_fully_revoked(cluster, issuer.keys(), name) {
         issuer.prepare_to_narrow(name).map_err(|failure| {
@@ -159,14 +159,13 @@ impl Application {
             return Ok(());
         }
         let manager = KeyManager::of(cluster);
-        let (mut issuer, _) = manager.issuer()?;
-        let records = manager.catch_up_with_names(&issuer, &[name.as_str()])?;
+        let (mut issuer, report) = manager.issuer_for(&[name.as_str()])?;
         // The hosts may know that the certificate has been revoked or narrowed since.
         if is_applied && !exceeds(issuer.keys(), &grant) {
             return Ok(());
         }
-        let now = SystemTime::now();
-        if issuer.keys().narrowed_by(&grant, &records.certificates, now)?.is_some() {
+        report.records.must_be_majority()?;
+        if issuer.keys().narrowed_by(&grant)?.is_some() {
             issuer.prepare_to_narrow(name).map_err(|failure| {
                 let role = shell_words::quote(&self.spec);
                 failure.with_hint(ctl_hint!(
@@ -178,10 +177,10 @@ impl Application {
             issuer.merge()?;
             issuer.issue_narrower(&grant, LIFETIME, None, None)?;
         } else {
-            issuer.issue(&grant, LIFETIME, None, now)?;
+            issuer.issue(&grant, LIFETIME, None, SystemTime::now())?;
         }
-        // The renewal that follows reports hosts that cannot be updated.
-        let _warning = manager.record_on_hosts(issuer.keys(), name, &records);
+        let _exclusive = ClusterLock::of_installed(cluster, "k8s reconcile", false)?;
+        cluster.write_records(issuer.keys(), Some(name))?.must_be_majority()?;
         Ok(write_text(&permissions_file(cluster, name), &self.spec)?)
     }
 }

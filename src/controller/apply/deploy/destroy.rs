@@ -123,7 +123,7 @@ fn may_have_revoked(cluster: &Cluster, nodes: &[&NodeSpec]) -> bool {
     if matches!(cluster.open_keys(), Ok(None)) {
         return false;
     }
-    let current = cluster.current_keys(nodes);
+    let current = cluster.current_trust(nodes);
     !current.is_ok_and(|keys| keys.trust_bundle().revocations.is_empty())
 }
 

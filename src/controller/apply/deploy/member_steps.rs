@@ -17,14 +17,13 @@ use crate::host::found::FileState;
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, names};
 use crate::keys::KeysError;
-use crate::keys::files::write_text;
+use crate::keys::files::{make_directory, write_text};
 use crate::keys::issued::Target;
-use crate::keys::nodes::NODE_KEY;
 use crate::plan::scale::set_voters;
 use paxos_ssh_core::paxos::ballot::VoterGeneration;
 use paxos_ssh_interface::command::show::report::MemberReport;
+use paxos_ssh_interface::transport::pki::certify::public_line;
 use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
-use std::fs;
 use std::time::SystemTime;
 
 /// The file in which a node's old public key is saved after the node has lost its disk. The file is
@@ -57,16 +56,17 @@ impl Deployer<'_> {
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         for name in nodes.iter().map(|node| &node.name) {
-            let old = self.issuer.keys().node_path(name, NODE_KEY);
             let is_lost = |found: &NodeFacts| {
                 self.facts.needs_join(name, found) && found.keys == FileState::Absent
             };
-            if !self.facts.nodes.get(name).is_some_and(is_lost) || fs::read_to_string(&old).is_err()
+            if !self.facts.nodes.get(name).is_some_and(is_lost)
+                || self.issuer.keys().unrevoked_key(name).is_none()
             {
                 continue;
             }
             if self.issuer.prepare(Signing::Bundle).is_ok() {
-                self.issuer.revoke(&Target::File(old), "lost with its log", SystemTime::now())?;
+                let keys = Target::Node(name.clone());
+                self.issuer.revoke(&keys, "lost with its log", SystemTime::now())?;
             } else {
                 let kept = self.set_key_aside(name)?;
                 let until = ctl_hint!("until: {}", "keys revoke {kept}");
@@ -89,8 +89,8 @@ impl Deployer<'_> {
             let until = ctl_hint!("until you run, with the root key: {}", "keys revoke {kept}");
             return on_step(&format!("warning: the key of {name} stays valid {until}"));
         }
-        let key = Target::File(self.issuer.keys().node_path(name, NODE_KEY));
-        self.issuer.revoke(&key, "removed from the cluster", SystemTime::now())?;
+        let keys = Target::Node(name.to_owned());
+        self.issuer.revoke(&keys, "removed from the cluster", SystemTime::now())?;
         // The plan already reports the unreachable hosts. Their nodes get the bundle from the log.
         let mut reachable = Vec::from_iter(&self.cluster.topology.nodes);
         reachable.retain(|node| {
@@ -106,8 +106,11 @@ impl Deployer<'_> {
     /// Copies a node's public key to [`LOST_KEY`], and returns that path, quoted for a shell. A
     /// later revocation must not use the node's name, which a new member may have by then.
     fn set_key_aside(&self, name: &str) -> Result<String, Failure> {
-        let [file, kept] = [NODE_KEY, LOST_KEY].map(|it| self.issuer.keys().node_path(name, it));
-        write_text(&kept, &fs::read_to_string(&file).map_err(KeysError::file("read", &file))?)?;
+        let keys = self.issuer.keys();
+        let key = keys.unrevoked_key(name).ok_or_else(|| KeysError::NotIssued(name.to_owned()))?;
+        let kept = keys.node_path(name, LOST_KEY);
+        make_directory(&keys.node_path(name, ""))?;
+        write_text(&kept, &public_line(&key))?;
         Ok(shell_words::quote(&kept.to_string_lossy()).into_owned())
     }
 

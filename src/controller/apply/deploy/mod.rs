@@ -41,6 +41,7 @@ use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::found::Facts;
 use crate::facts::placement::homes::record_directories;
 use crate::facts::placement::host_records::record_hosts;
+use crate::facts::sidecar_files::certificates_found;
 use crate::facts::sidecars::Sidecar;
 use crate::facts::state::ClusterState;
 use crate::host::program::Program;
@@ -113,8 +114,12 @@ pub fn apply(
     }
     // All other steps need the keys, so create them if necessary and lock them for the whole run.
     let mut issuer = cluster.open_or_make_keys()?;
-    if facts.catch_up.as_ref().is_some_and(|it| it.is_changed) {
-        KeyManager::of(cluster).catch_up(&mut issuer)?;
+    let mut has_unrecorded = false;
+    if facts.catch_up.as_ref().is_some_and(|it| it.stuck.is_none()) {
+        let report = KeyManager::of(cluster).catch_up(&mut issuer)?;
+        let sidecars = facts.sidecars.iter().flatten().map(|it| &it.found);
+        issuer.merge_certificates(certificates_found(sidecars))?;
+        has_unrecorded = report.records.lack_any_of(issuer.keys())?;
     }
     let signs = |step: &Step| {
         matches!(step.action, Action::Certify | Action::IssueOperator)
@@ -128,7 +133,7 @@ pub fn apply(
 
     let exclusive = if plan.steps.iter().any(changes_nodes) {
         Some(ClusterLock::of_all(cluster, what)?)
-    } else if !plan.steps.is_empty() {
+    } else if !plan.steps.is_empty() || has_unrecorded {
         // Lock the nodes' hosts anyway, because sidecars have no locks of their own.
         Some(ClusterLock::of_installed(cluster, what, false)?)
     } else {
@@ -244,6 +249,9 @@ impl<'a> Deployer<'a> {
         record_directories(self.cluster);
         record_hosts(self.cluster);
         let ssh_config = self.issuer.write_ssh_config(&self.cluster.ssh_targets())?;
+        if exclusive.is_some() {
+            KeyManager::of(self.cluster).record_on_hosts(self.issuer.keys(), on_step)?;
+        }
         self.record_sidecars()?;
         self.deploy_sidecars(sidecar_steps, on_step)?;
         Ok(ssh_config)
@@ -313,6 +321,7 @@ impl<'a> Deployer<'a> {
             Action::Certify => {
                 self.revoke_lost_keys(&nodes, on_step)?;
                 outcomes = self.certify(&nodes)?;
+                KeyManager::of(cluster).record_on_hosts(self.issuer.keys(), on_step)?;
             }
             Action::IssueOperator => _ = self.issuer.ensure_operator(SystemTime::now())?,
             Action::Form => self.form()?,

@@ -158,14 +158,25 @@ impl Deployer<'_> {
                 // If the inventory reduces (*narrows*) the sidecar's permissions, also sign a
                 // revocation of its earlier certificates, which allow more.
                 let mut all = self.facts.sidecars.iter().flatten();
-                if all.any(|one| one.is_narrowed && one.sidecar.name() == sidecar.name()) {
+                let found = all.find(|one| one.sidecar.name() == sidecar.name());
+                if found.is_some_and(|it| it.is_narrowed) {
                     self.issuer.prepare_to_narrow(&sidecar.key_name())?;
-                    sidecar.narrow(&mut self.issuer, &key, rights.clone())
+                    sidecar.narrow(&mut self.issuer, &key, rights.clone())?;
+                } else if found.is_some_and(|it| it.rights.as_ref() == Some(rights)) {
+                    sidecar.certify(&self.issuer, &key, rights.clone())?;
                 } else {
-                    sidecar.certify(&self.issuer, &key, rights.clone())
+                    // New permissions must be on a majority of the hosts before they are used.
+                    let nodes = cluster.named_nodes(&[])?;
+                    cluster.read_records(keys, &nodes, &[]).must_be_majority()?;
+                    sidecar.certify(&self.issuer, &key, rights.clone())?;
+                    return cluster.write_records(keys, None)?.must_be_majority();
                 }
+                KeyManager::of(cluster).record_on_hosts(self.issuer.keys(), on_step)
             }
             &Install { reload } => {
+                if let Some(newest) = sidecar.certificate(keys)? {
+                    self.issuer.hand_out(&sidecar.key_name(), &newest)?;
+                }
                 let files = sidecar.files(cluster, keys)?;
                 let delivered = Some(checksum(&files));
                 sidecar.execute(

@@ -44,8 +44,12 @@ pub fn secret_for(
     let key = key.ok_or_else(|| {
         let directory = keys.directory().display();
         let message = format!("{directory} lacks the private key of {application}'s certificate");
-        let hint = ctl_hint!("issue a new one: {}", "keys issue {application} --role ROLE");
-        Failure::new(Code::NotFound, message, hint)
+        let hint = ctl_hint!(
+            "copy people/{application} from the keys directory that generated it; or run {}, and \
+             issue the name again",
+            "keys revoke {application}"
+        );
+        Failure::new(Code::BadSettings, message, hint)
     })?;
     let there = ConfigFiles::in_folder(Path::new(FOLDER), application);
     let targets: Vec<SshTarget> = nodes.iter().map(target).collect();

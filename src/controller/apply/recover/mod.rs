@@ -40,7 +40,6 @@ use crate::host::wait::STOP_GRACE;
 use crate::host::{NodePaths, Wanted, names};
 use crate::keys::Issuer;
 use crate::keys::issued::Target;
-use crate::keys::nodes::NODE_KEY;
 use decision::PreparedRecovery;
 pub use inspect::inspect_survivors;
 use paxos_ssh_interface::wire::build::is_too_old;
@@ -255,12 +254,11 @@ impl<'a> Recovery<'a> {
     ) -> Result<Vec<String>, Failure> {
         let mut unrevoked = Vec::new();
         for name in self.state.recoveries.iter().flat_map(|recovery| &recovery.lost) {
-            let key = issuer.keys().node_path(name, NODE_KEY);
-            if !key.exists() {
+            if issuer.keys().node_keys(name)?.is_empty() {
                 unrevoked.push(name.clone());
                 continue;
             }
-            let target = Target::File(key);
+            let target = Target::Node(name.clone());
             if issuer.revoke(&target, "lost for ever", SystemTime::now())?.changed {
                 on_step(&format!("revoke the key of {name}"))?;
             }

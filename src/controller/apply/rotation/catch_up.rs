@@ -1,27 +1,32 @@
 //! Brings the keys directory up to date with the hosts, before a command signs or delivers
 //! anything. Each operator may have a separate copy of that directory, so the hosts may hold a
-//! newer *trust bundle* (the signed list of CAs and revocations) than this copy.
+//! newer *trust bundle* (the signed list of CAs and revocations) than this copy, and certificates
+//! that its [record](crate::keys::record) lacks.
 //!
 //! This needs no lock on the hosts. If another operator signs a bundle in the meantime, the nodes
 //! refuse whichever bundle lacks a revocation, and the next command merges the two.
 
 use super::commands::KeyManager;
 use crate::facts::old_releases::must_be_supported;
-use crate::facts::trust::{CatchUp, Hosts, compare};
+use crate::facts::record::HostRecords;
+use crate::facts::trust::{CatchUp, Hosts, compare, nodes_of};
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
 use crate::keys::Issuer;
-use crate::keys::newer::text_in;
+use crate::keys::newer::bundles_in;
 use paxos_ssh_interface::command::show::report::StatusReport;
-use paxos_ssh_interface::transport::pki::identity;
+use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
 use paxos_ssh_interface::wire::build::is_too_old;
 use paxos_ssh_interface::wire::error::{Code, Failure};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// What a command has learned from the hosts.
 pub struct HostsReport {
     pub catch_up: CatchUp,
     pub reached_any_host: bool,
+    pub records: HostRecords,
+    /// The newest genuine trust bundle of each host.
+    pub bundles: Vec<Bundle>,
 }
 
 impl HostsReport {
@@ -43,9 +48,18 @@ impl HostsReport {
 }
 
 impl KeyManager<'_> {
-    /// Reads the trust bundles of all reachable hosts and of the log, and catches up with them.
+    /// Reads the trust bundles and the records of all reachable hosts, and catches up with them.
     /// Before a bundle is delivered, the caller must also call [`Issuer::merge`].
     pub fn catch_up(&self, issuer: &mut Issuer) -> Result<HostsReport, Failure> {
+        self.catch_up_for(issuer, &[])
+    }
+
+    /// Like [`KeyManager::catch_up`], for a command that signs certificates for `users`.
+    pub(super) fn catch_up_for(
+        &self,
+        issuer: &mut Issuer,
+        users: &[&str],
+    ) -> Result<HostsReport, Failure> {
         self.cluster.with_hosts(&self.cluster.named_nodes(&[])?, |hosts| {
             let (statuses, from_log) = self.query_nodes(hosts);
             // Refuse an unsupported release only if most nodes report one. Otherwise a compromised
@@ -54,18 +68,24 @@ impl KeyManager<'_> {
             if 2 * too_old > self.cluster.topology.nodes.len() {
                 must_be_supported(&statuses)?;
             }
-            let catch_up = compare(issuer.keys(), hosts, &from_log)?;
+            let mut catch_up = compare(issuer.keys(), hosts, &from_log)?;
             if let Some(stuck) = &catch_up.stuck {
                 return Err(stuck.to_failure());
             }
             issuer.continue_with(catch_up.keys.clone())?;
-            // Learn the node keys that another copy of the keys directory has certified.
-            let lists = hosts.iter().filter_map(|(_, found)| text_in(found, identity::MEMBERS));
-            let certificates: BTreeSet<&str> = lists.flat_map(str::lines).collect();
+            let keys = issuer.keys();
+            let records = self.cluster.read_records(keys, &nodes_of(hosts), users);
+            issuer.merge_certificates(records.texts())?;
             for node in &self.cluster.topology.nodes {
-                issuer.learn_node_key(&node.name, node.id, &certificates)?;
+                issuer.learn_node_key(&node.name, node.id)?;
             }
-            Ok(HostsReport { catch_up, reached_any_host: !hosts.is_empty() })
+            let bundles = hosts.iter().filter_map(|(_, found)| {
+                let genuine = bundles_in(found).into_iter().filter_map(|it| keys.verify(it));
+                genuine.max_by_key(|bundle| bundle.epoch)
+            });
+            let bundles = bundles.collect();
+            catch_up.keys = keys.clone();
+            Ok(HostsReport { catch_up, reached_any_host: !hosts.is_empty(), records, bundles })
         })
     }
 
@@ -117,7 +137,8 @@ mod tests {
     use crate::keys::tests::{issuer, key_line};
     use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
     use paxos_ssh_interface::transport::pki::certify::new_key;
-    use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
+    use paxos_ssh_interface::transport::pki::identity;
+    use std::collections::BTreeSet;
     use std::fs;
 
     const NODES: [&str; 3] = ["n1", "n2", "n3"];

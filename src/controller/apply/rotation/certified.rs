@@ -6,10 +6,8 @@
 
 use super::commands::KeyManager;
 use super::delivery::{Missed, resume_hint, unfinished};
-use super::sidecars;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
-use crate::facts::sidecar_files::needs_renewal;
 use crate::host::error::HostError;
 use crate::host::wait::in_parallel;
 use crate::keys::KeysError;
@@ -67,9 +65,6 @@ impl KeyManager<'_> {
         let key_of = |node: &NodeSpec| self.certified_key_of(issuer.keys(), node);
         let sign = |node: &NodeSpec, line: &str| issuer.renew_if_due(node, line, now);
         let mut certified = self.certify_nodes(&self.cluster.named_nodes(&[])?, key_of, sign)?;
-        sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |_, certificate| {
-            needs_renewal(issuer.keys(), certificate)
-        });
         certified.people = certified.signed(issuer.recertify_people(now))?.unwrap_or_default();
         certified.signed(issuer.ensure_operator(now))?;
         Ok(certified)

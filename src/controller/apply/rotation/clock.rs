@@ -15,6 +15,7 @@ use crate::desired::NodeSpec;
 use crate::host::NodePaths;
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
+use crate::keys::issued::LAST_SECOND;
 use crate::keys::newer::file_in;
 use paxos_ssh_interface::transport::pki::certify::{BACKDATE, Certificate};
 use paxos_ssh_interface::transport::pki::identity::HOST_CERTIFICATE;
@@ -98,13 +99,10 @@ fn seconds(time: SystemTime) -> i64 {
     i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// The last second that RFC 3339 can write: the end of the year 9999.
-const LAST_SECOND: i64 = 253_402_300_799;
-
 fn shifted(time: SystemTime, ahead: i64) -> SystemTime {
     if ahead == 0 {
         return time;
     }
-    let shifted = seconds(time).saturating_add(ahead).clamp(0, LAST_SECOND);
+    let shifted = seconds(time).saturating_add(ahead).clamp(0, LAST_SECOND.cast_signed());
     UNIX_EPOCH + Duration::from_secs(shifted.unsigned_abs())
 }

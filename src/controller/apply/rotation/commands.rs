@@ -45,8 +45,13 @@ impl<'a> KeyManager<'a> {
     /// Opens the keys for signing certificates, and updates the keys directory if the hosts hold a
     /// newer trust bundle. Certificates have validity dates, so this also checks for clock skew.
     pub fn issuer(&self) -> Result<(Issuer, HostsReport), Failure> {
+        self.issuer_for(&[])
+    }
+
+    /// Like [`KeyManager::issuer`], for a command that signs certificates for `users`.
+    pub fn issuer_for(&self, users: &[&str]) -> Result<(Issuer, HostsReport), Failure> {
         let mut issuer = self.open_issuer()?;
-        let report = self.catch_up(&mut issuer)?;
+        let report = self.catch_up_for(&mut issuer, users)?;
         self.must_agree_on_time()?;
         Ok((issuer, report))
     }

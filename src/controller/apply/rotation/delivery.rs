@@ -114,6 +114,7 @@ impl<'a> KeyManager<'a> {
         keys: &ClusterKeys,
         on_step: StepCallback<'_>,
     ) -> Result<(Vec<Delivered>, Vec<Missed>), Failure> {
+        self.record_on_hosts(keys, on_step)?;
         let topology = &self.cluster.topology;
         let outcomes =
             in_parallel(&topology.nodes, |node| self.deliver_to(keys, node, None, false));
@@ -162,6 +163,20 @@ impl<'a> KeyManager<'a> {
             }
         }
         Ok((delivered, missed))
+    }
+
+    /// Adds this copy's certificates to the record on the reachable hosts, which must be locked. A
+    /// failure is only a warning, because it must not hold up a revocation or a renewal.
+    pub(crate) fn record_on_hosts(
+        &self,
+        keys: &ClusterKeys,
+        on_step: StepCallback<'_>,
+    ) -> Result<(), Failure> {
+        let written = self.cluster.write_records(keys, None);
+        for error in written.map_or_else(|failure| vec![failure.message], |it| it.errors) {
+            on_step(&format!("warning: the record of certificates was not updated: {error}"))?;
+        }
+        Ok(())
     }
 
     /// Fails if the cluster has a member that the inventory does not list. Such a member gets no

@@ -3,20 +3,22 @@
 //! also depend on the operator CA.
 
 use super::commands::KeyManager;
-use super::sidecar_discovery::discover;
+use super::sidecars::Updated;
 use crate::facts::access::AccessLists;
 use crate::facts::cluster::Cluster;
 use crate::facts::sidecars::Sidecar;
-use crate::keys::{ClusterKeys, Issuer, KNOWN_HOSTS, OPERATOR};
+use crate::keys::ca_stages::Phase;
+use crate::keys::record::is_accepted;
+use crate::keys::{ClusterKeys, Issuer, KNOWN_HOSTS, OPERATOR, has_left};
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::wire::error::Failure;
 use std::collections::BTreeSet;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// The users who need new files when a CA is replaced.
 #[derive(Debug, Clone, Default)]
 pub struct Holders {
-    /// People and applications with a certificate from this keys directory.
+    /// People and applications with a valid certificate.
     certified: BTreeSet<String>,
     /// The users who log in with an authorized key instead of a certificate, and the external CAs,
     /// which are listed as `ca:NAME`. They need only `known_hosts`.
@@ -62,10 +64,10 @@ impl Holders {
 
 impl KeyManager<'_> {
     /// Returns the holders for the host CA or the operator CA, without sidecars.
-    pub(super) fn holders(&self, keys: &ClusterKeys, role: CaRole) -> Result<Holders, Failure> {
+    pub fn holders(&self, keys: &ClusterKeys, role: CaRole) -> Result<Holders, Failure> {
         let now = SystemTime::now();
-        let mut issued = keys.issued()?;
-        issued.retain(|it| it.revoked_by.is_none() && it.valid_before > now);
+        let mut issued = keys.issued_and_current(now)?;
+        issued.retain(|it| it.valid_before > now);
         let mut certified: BTreeSet<String> =
             issued.into_iter().filter_map(|it| it.person).collect();
         certified.remove(OPERATOR);
@@ -90,18 +92,38 @@ impl KeyManager<'_> {
         Ok(Holders { certified, uncertified, ..Holders::default() })
     }
 
-    /// Returns all holders, including sidecars. A sidecar is a holder if it is in `missed`, the
-    /// failures of the last delivery, or if it cannot be found. If there are any holders, records
-    /// that the rotation has paused.
+    /// Returns the users who would be locked out by rolling back the operator CA: those with a
+    /// valid certificate from the new CA. `keys` may be in any stage of the rotation.
+    pub(super) fn holders_of_new_ca(&self, keys: &ClusterKeys) -> Result<Holders, Failure> {
+        let role = CaRole::Operator;
+        let mut holders = self.holders(keys, role)?;
+        let is_new_signing = keys.phase(role)? == Phase::Switched;
+        let signer = keys.signing_key(role)?.key_data();
+        let record = keys.record()?;
+        holders.certified.retain(|name| {
+            record.of_user(name).any(|it| {
+                (it.signature_key() == signer) == is_new_signing
+                    && is_accepted(keys.trust_bundle(), role, it)
+                    && has_left(it, SystemTime::now(), Duration::ZERO)
+            })
+        });
+        Ok(holders)
+    }
+
+    /// Returns all holders, including the sidecars that the last delivery has missed. If there are
+    /// any holders, records that the rotation has paused.
     pub(super) fn announce_holders(
         &self,
         issuer: &Issuer,
         role: CaRole,
-        missed: Vec<(String, Failure)>,
+        sidecars: Updated,
     ) -> Result<Holders, Failure> {
-        let mut holders = self.holders(issuer.keys(), role)?;
-        holders.reasons = discover(self.cluster, issuer, self.left_out);
-        for (name, Failure { message, hint, .. }) in missed {
+        let keys = issuer.keys();
+        let mut holders = match keys.phase(role)? {
+            Phase::Returning => self.holders_of_new_ca(keys)?,
+            _ => self.holders(keys, role)?,
+        };
+        for (name, Failure { message, hint, .. }) in [sidecars.missed, sidecars.unsure].concat() {
             holders.reasons.push(format!("{name}: {message}; {hint}"));
             holders.sidecars.insert(name);
         }

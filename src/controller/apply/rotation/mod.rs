@@ -11,9 +11,8 @@
 //! * `catch_up` brings the local keys directory up to date before a command signs or delivers
 //!   anything. Each operator may have a separate copy of that directory, so the local copy can be
 //!   outdated.
-//! * `sidecars` renews the sidecars' credentials. `sidecar_discovery` first finds the sidecars that
-//!   another copy of the keys directory has installed.
-//! * `names` reads what the hosts know about a person's permissions and keys.
+//! * `sidecars` renews and delivers the sidecars' credentials.
+//! * `names` finds the keys that are revoked together with a name.
 //! * `holders` lists the users whose credentials a change of CAs would invalidate.
 //! * `clock` detects clock skew.
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
@@ -36,6 +35,5 @@ pub(crate) mod revoke;
 pub mod rotate;
 pub mod rotate_node;
 pub mod schedule;
-mod sidecar_discovery;
 pub mod sidecars;
 pub(crate) mod test_cluster;

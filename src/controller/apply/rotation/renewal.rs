@@ -10,18 +10,18 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
-use super::sidecar_discovery::discover;
-use super::sidecars;
+use super::sidecars::{self, Renewing};
 use crate::apply::credentials_folder::CredentialsFolder;
 use crate::apply::kubernetes::ApplicationSecret;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
+use crate::facts::sidecars::Sidecar;
 use crate::keys::{ClusterKeys, Issuer, KeysError, OPERATOR};
 use crate::plan::step::CaStep;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::wire::error::{Code, Failure};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 /// Whose certificates are to be renewed.
@@ -89,6 +89,19 @@ fn maybe_revoked(name: &str) -> Missed {
     Missed { name: name.to_owned(), why }
 }
 
+/// Renews the requested certificates of people, if they are due, and returns their names.
+fn renew_people(issuer: &Issuer, wanted: &RenewalRequest, missed: &mut Vec<Missed>) -> Vec<String> {
+    let mut renewed = Vec::new();
+    for name in wanted.people() {
+        match issuer.renew_person_if_due(name, SystemTime::now()) {
+            Ok(true) => renewed.push(name.to_owned()),
+            Ok(false) => {}
+            Err(error) => missed.push(Missed { name: name.to_owned(), why: error.into() }),
+        }
+    }
+    renewed
+}
+
 impl ClusterKeys {
     /// Returns the earliest renewal time among `nodes`, `people` and the operator.
     fn first_due(
@@ -114,7 +127,7 @@ impl KeyManager<'_> {
     ) -> Result<Renewal, Failure> {
         let nodes = self.cluster.named_nodes(&wanted.nodes)?;
         let is_scheduled = wanted.nodes.is_empty();
-        let (mut issuer, report) = self.issuer()?;
+        let (mut issuer, report) = self.issuer_for(&Vec::from_iter(wanted.people()))?;
         // Load the CA keys before locking the hosts, because loading may prompt for a passphrase. A
         // scheduled run does not know yet whether any node is due, so it loads the host and peer
         // CAs later, if it needs them.
@@ -142,7 +155,7 @@ impl KeyManager<'_> {
         let mut certified = self.certify_nodes(&nodes, key_of, sign)?;
         let mut missed = Vec::from_iter(unmerged.into_iter().chain(certified.take_missed()));
         if report.reached_any_host {
-            certified.people = self.renew_people(&issuer, wanted, &mut missed)?;
+            certified.people = renew_people(&issuer, wanted, &mut missed);
         } else {
             missed.extend(wanted.people().into_iter().map(maybe_revoked));
         }
@@ -152,6 +165,7 @@ impl KeyManager<'_> {
         missed.extend(operator.map(|why| Missed { name: OPERATOR.to_owned(), why }));
 
         // Deliver the credentials to the Secrets and folders, the nodes, and the sidecars.
+        self.record_on_hosts(issuer.keys(), on_step)?;
         self.write_secrets_and_folders(issuer.keys(), wanted, &mut missed, on_step)?;
         on_step(&match issuer.keys() {
             keys if keys.needs_merge => "deliver the certificates to the nodes".to_owned(),
@@ -159,7 +173,7 @@ impl KeyManager<'_> {
         })?;
         let (delivered, unreached) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(unreached);
-        let sidecars = sidecars::renew(self.cluster, &issuer, on_step)?;
+        let sidecars = self.renew_sidecars(&issuer, on_step)?;
         missed.extend(sidecars.missed.into_iter().map(|(name, why)| Missed { name, why }));
 
         // Keep only the first error for each name.
@@ -176,45 +190,13 @@ impl KeyManager<'_> {
         Ok(Renewal { renewed, missed, delivered, next_due })
     }
 
-    /// Renews the requested certificates of people, if they are due, and returns their names.
-    fn renew_people(
-        &self,
-        issuer: &Issuer,
-        wanted: &RenewalRequest,
-        missed: &mut Vec<Missed>,
-    ) -> Result<Vec<String>, Failure> {
-        let mut people = wanted.people();
-        let unchecked =
-            sidecars::adopt_permissions(self.cluster, issuer, self.left_out, |sidecar, _| {
-                people.contains(sidecar.key_name().as_str())
-            });
-        // The certificates of sidecars (local proxies) are stored like those of people, so `people`
-        // may include sidecars. Skip a sidecar if its current permissions could not be read from
-        // its host. The local copy of its certificate may have outdated permissions, and a renewal
-        // would put them back into effect. If the certificate is due, `sidecars::renew` later tries
-        // again and reports the error.
-        people.retain(|name| !unchecked.names.iter().any(|skipped| skipped == name));
-        let people = Vec::from_iter(people);
-        self.catch_up_with_names(issuer, &people)?;
-        let mut renewed = Vec::new();
-        for name in people {
-            match issuer.renew_person_if_due(name, SystemTime::now()) {
-                Ok(true) => renewed.push(name.to_owned()),
-                Ok(false) => {}
-                Err(error) => missed.push(Missed { name: name.to_owned(), why: error.into() }),
-            }
-        }
-        Ok(renewed)
-    }
-
     /// Delivers changed credentials to the sidecars. Call this after the nodes have been updated.
     pub fn deliver_to_sidecars(&self, on_step: StepCallback<'_>) -> Result<(), Failure> {
         if !sidecars::are_deployed(self.cluster) && self.cluster.topology.sidecars.is_empty() {
             return Ok(());
         }
         let issuer = self.open_issuer()?;
-        discover(self.cluster, &issuer, self.left_out).iter().try_for_each(|it| on_step(it))?;
-        let missed = sidecars::deliver(self.cluster, &issuer, self.left_out, on_step)?;
+        let missed = self.update_sidecars(&issuer, Renewing::Nothing, on_step)?.missed;
         if missed.is_empty() {
             return Ok(());
         }
@@ -262,12 +244,12 @@ impl KeyManager<'_> {
         on_step(&format!("renew the {role} certificates"))?;
 
         let now = SystemTime::now();
-        let mut unchecked = sidecars::Unchecked::default();
         let mut certified = if role == CaRole::Operator {
-            unchecked =
-                sidecars::adopt_permissions(self.cluster, &issuer, self.left_out, |_, _| true);
+            // The sidecars are renewed below. Unreadable installation records are reported there.
+            let sidecars = Sidecar::all(self.cluster).unwrap_or_default();
+            let sidecars = Vec::from_iter(sidecars.iter().map(Sidecar::key_name));
             let mut certified = Certified::default();
-            let renewed = issuer.renew_people(&unchecked.names, now);
+            let renewed = issuer.renew_people(&sidecars, now);
             certified.people = certified.signed(renewed)?.unwrap_or_default();
             certified
         } else {
@@ -291,15 +273,14 @@ impl KeyManager<'_> {
 
         let delivered = self.deliver(issuer.keys(), on_step)?;
         certified.must_be_complete()?;
-        if !unchecked.failures.is_empty() {
-            // Some sidecars could not be renewed. Deliver the new certificates of the others before
-            // reporting the error.
-            let undelivered = sidecars::deliver(self.cluster, &issuer, self.left_out, on_step)?;
-            let missed: BTreeMap<_, _> =
-                undelivered.into_iter().chain(unchecked.failures).collect();
-            let reasons = missed.into_values();
-            let last = ctl_hint!("then renew again: {}", "keys rotate --operators");
-            return Err(unfinished("not every sidecar has a new certificate", reasons, last));
+        if role == CaRole::Operator {
+            let sidecars = self.update_sidecars(&issuer, Renewing::All, on_step)?;
+            if !sidecars.missed.is_empty() {
+                let reasons = sidecars.missed.into_iter().map(|(_, why)| why);
+                let last = ctl_hint!("then renew again: {}", "keys rotate --operators");
+                return Err(unfinished("not every sidecar has a new certificate", reasons, last));
+            }
+            certified.people.extend(sidecars.renewed);
         }
         Ok(Renewed { names: [certified.nodes, certified.people].concat(), delivered })
     }

@@ -8,6 +8,7 @@
 use super::commands::KeyManager;
 use super::delivery::{Delivered, Missed, unfinished};
 use super::holders::Holders;
+use super::sidecars;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::{NodeManager, STARTUP_TIMEOUT};
 use crate::desired::NodeSpec;
@@ -74,7 +75,9 @@ impl KeyManager<'_> {
         // Try the host CA first, because its holders include those of the operator CA.
         let mut roles = [CaRole::Host, CaRole::Operator].into_iter();
         if let Some(role) = roles.find(|role| repair.trust.changes(*role)) {
-            repair.holders = self.holders(issuer.keys(), role)?;
+            let keys = repair.trust.applied_to(issuer.keys());
+            let records = self.cluster.read_records(&keys, &self.nodes_not_left_out(), &[]);
+            repair.holders = self.holders(&keys.with_certificates(records.texts())?, role)?;
         }
         Ok(repair)
     }
@@ -165,11 +168,15 @@ impl KeyManager<'_> {
     ) -> Result<Vec<Delivered>, Failure> {
         let _exclusive = ClusterLock::leaving_out(self.cluster, REPAIR, self.left_out)?;
         if repair.trust.changes(CaRole::Host) || repair.trust.changes(CaRole::Operator) {
-            super::sidecars::forget_deliveries(self.cluster, issuer.keys())?;
+            sidecars::forget_deliveries(self.cluster, issuer.keys())?;
         }
         on_step(&format!("sign trust bundle {}", repair.trust.epoch()))?;
         let signed = issuer.begin_repair(&repair.trust)?;
         on_step(&CaStep::Certify.to_string())?;
+        // This is the last moment at which certificates from the dropped CAs can be verified.
+        let records = self.cluster.read_records(issuer.keys(), &self.nodes_not_left_out(), &[]);
+        issuer.merge_certificates(records.texts())?;
+        sidecars::merge_certificates(self.cluster, &issuer, |it| !self.leaves_out(it))?;
         let mut certified = self.certify_outdated(&issuer)?;
         issuer.finish_repair(&signed)?;
 

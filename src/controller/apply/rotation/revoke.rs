@@ -4,7 +4,7 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::Delivered;
-use super::sidecars;
+use super::sidecars::Renewing;
 use crate::facts::cluster::StepCallback;
 use crate::keys::issued::{RevocationCause, Revoked, Target};
 use crate::keys::people::new_key_note;
@@ -14,9 +14,8 @@ use paxos_ssh_interface::transport::pki::identity::is_person_name;
 use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
-/// Converts `error` to a `Failure`. If this keys directory has no record of the certificate to
-/// revoke, another copy of the directory may have issued it. The hint then also explains how to
-/// revoke such a certificate.
+/// Converts `error` to a `Failure`. If the record lacks the name to revoke, another copy of the keys
+/// directory may have issued it offline. The hint then also explains how to revoke such a name.
 fn refusal(error: KeysError, target: &Target) -> Failure {
     let advice = match (&error, target) {
         (KeysError::NotIssued(_), Target::Name(name)) if is_person_name(name) => ctl_hint!(
@@ -58,7 +57,7 @@ impl KeyManager<'_> {
     ) -> Result<Vec<Delivered>, Failure> {
         let mut missed = Vec::new();
         if name.starts_with(SIDECAR_PREFIX) {
-            missed = sidecars::deliver(self.cluster, issuer, self.left_out, on_step)?;
+            missed = self.update_sidecars(issuer, Renewing::Nothing, on_step)?.missed;
         }
         let target = Target::Person(name.to_owned());
         let (_, delivered) = self.revoke_by(issuer, &target, cause, None, on_step)?;
@@ -88,7 +87,7 @@ impl KeyManager<'_> {
         // Validate the target before locking the hosts. Otherwise, a command with a mistyped name
         // and `take_over` would take the locks from another `paxos-ctl`, and then fail anyway.
         let already_signed = issuer.keys().signed_for(cause)?;
-        let (target, fingerprints) = self.with_keys_of_name(issuer.keys(), target, on_step)?;
+        let (target, fingerprints) = self.with_keys_of_name(issuer, target, on_step)?;
         let target = &target;
         let is_person = issuer.keys().person_in(target)?.is_some();
         match issuer.keys().would_change_bundle(target, earliest) {

@@ -28,7 +28,7 @@ use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState, incomplete_delivery};
 use super::holders::Holders;
-use super::sidecars;
+use super::sidecars::Renewing;
 use crate::apply::nodes::NodeManager;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::guard::sort_for_rolling;
@@ -112,6 +112,15 @@ fn pause_of(role: CaRole) -> Option<(Phase, Goal)> {
     }
 }
 
+/// Returns whether the stage after `phase` can lock users out. In a rollback, that is the stage
+/// which drops the new operator CA. Users' files trust both host CAs until the rotation ends.
+fn is_last_safe_stage(role: CaRole, phase: Phase, goal: Goal) -> bool {
+    match phase {
+        Phase::Returning => role == CaRole::Operator,
+        _ => goal != Goal::Undone && pause_of(role).is_some_and(|(last, _)| last == phase),
+    }
+}
+
 /// Returns the steps to execute in the stage `phase`. Also returns the stage that follows, or
 /// `None` if `phase` is the last stage to run. `nodes` lists the nodes in the order in which they
 /// drop a CA.
@@ -161,6 +170,12 @@ fn is_refused((other, phase): (CaRole, Phase), role: Option<CaRole>, goal: Goal)
     }
 }
 
+pub(super) fn already_rotating(role: CaRole) -> Failure {
+    let message = format!("a rotation of the {role} CA is already in progress");
+    let hint = ctl_hint!("continue it: {}; or undo it: {}", "keys resume", "keys rollback");
+    Failure::new(Code::BadSettings, message, hint)
+}
+
 /// Returns all steps from one stage of a rotation to its goal.
 fn steps(role: CaRole, phase: Phase, goal: Goal, mut epoch: u64, nodes: &[String]) -> Vec<CaStep> {
     let mut all = Vec::new();
@@ -202,7 +217,17 @@ impl KeyManager<'_> {
             // `drop_order` queries the nodes to find the leader, which fails without an operator
             // certificate. In that case, list the nodes in inventory order.
             let nodes = nodes.unwrap_or_else(|_| self.cluster.node_names());
-            Ok(steps(role, phase, goal, keys.trust_bundle().epoch, &nodes))
+            let mut steps = steps(role, phase, goal, keys.trust_bundle().epoch, &nodes);
+            // A rollback pauses too, before it tests the logins and drops the new CA.
+            if role == CaRole::Operator
+                && (goal == Goal::Undone
+                    || (phase == Phase::Returning && !keys.has_paused(role)?))
+                && let Some(at) = steps.iter().position(|step| *step == CaStep::Prove)
+                && !self.holders_of_new_ca(keys)?.is_empty()
+            {
+                steps.truncate(at);
+            }
+            Ok(steps)
         };
 
         let under_way = keys.rotating()?;
@@ -221,6 +246,27 @@ impl KeyManager<'_> {
         Ok(all)
     }
 
+    /// Returns the steps of a rotation up to `goal`, and the users who will need new files. Changes
+    /// nothing.
+    pub fn preview_rotation(
+        &self,
+        role: CaRole,
+        goal: Goal,
+    ) -> Result<(Vec<String>, Holders), Failure> {
+        let (keys, _) = self.cluster.current_keys()?;
+        let phase = match keys.rotating()? {
+            Some(under_way) if is_refused(under_way, Some(role), goal) => {
+                return Err(already_rotating(under_way.0));
+            }
+            Some((other, phase)) if other == role && phase != Phase::DroppingNew => phase,
+            _ => Phase::Settled,
+        };
+        let nodes = self.drop_order(&keys, phase).unwrap_or_else(|_| self.cluster.node_names());
+        let steps = steps(role, phase, goal, keys.trust_bundle().epoch, &nodes);
+        let holders = pause_of(role).map(|_| self.holders(&keys, role)).transpose()?;
+        Ok((steps.iter().map(CaStep::to_string).collect(), holders.unwrap_or_default()))
+    }
+
     /// Starts or continues a rotation of the `role` CA, and stops at `goal`. If a stage fails on a
     /// node, [`KeyManager::resume`] can continue later.
     pub fn rotate(
@@ -235,9 +281,7 @@ impl KeyManager<'_> {
         if let Some((other, phase)) = under_way
             && is_refused((other, phase), Some(role), goal)
         {
-            let message = format!("a rotation of the {other} CA is already in progress");
-            let hint = ctl_hint!("continue it: {}; or undo it: {}", "keys resume", "keys rollback");
-            return Err(Failure::new(Code::BadSettings, message, hint));
+            return Err(already_rotating(other));
         }
         issuer.prepare(Signing::NewCa(role))?;
         let _exclusive = ClusterLock::of_all(self.cluster, "keys rotate")?;
@@ -284,14 +328,6 @@ impl KeyManager<'_> {
         has_paused: bool,
         on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
-        let is_returning =
-            matches!(issuer.keys().phase(role)?, Phase::Returning | Phase::DroppingNew);
-        // A rollback drops the new operator CA. Another copy of the keys directory may have used
-        // that CA for the sidecars, so all of them must be contacted.
-        if role == CaRole::Operator && (goal == Goal::Undone || is_returning) {
-            sidecars::forget_deliveries(self.cluster, issuer.keys())?;
-        }
-
         let mut people = Vec::new();
         let mut delivered = Vec::new();
         let mut holders = Holders::default();
@@ -325,11 +361,9 @@ impl KeyManager<'_> {
                             result.map_err(|failure| certified.add_signing_error(failure))?;
                         certified.must_be_complete()?;
                         // A sidecar that is missed here is tried again at the end of the command.
-                        let missed =
-                            sidecars::deliver(self.cluster, issuer, self.left_out, on_step)?;
-                        let is_last_safe_stage = pause_of(role).is_some_and(|it| it.0 == phase);
-                        if is_last_safe_stage && goal != Goal::Undone && !has_paused {
-                            holders = self.announce_holders(issuer, role, missed)?;
+                        let sidecars = self.update_sidecars(issuer, Renewing::Nothing, on_step)?;
+                        if is_last_safe_stage(role, phase, goal) && !has_paused {
+                            holders = self.announce_holders(issuer, role, sidecars)?;
                         }
                         // Pause by skipping the steps that start the next stage.
                         if !holders.is_empty() {

@@ -20,15 +20,17 @@
 
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState};
+use super::holders::Holders;
 use crate::apply::nodes::exclusive::ClusterLock;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
 use crate::host::NodePaths;
 use crate::keys::ca_stages::Phase;
-use crate::keys::files::{parse_public, read_key, write_text};
+use crate::keys::files::{make_directory, parse_public, read_key, write_text};
 use crate::keys::issued::{Revoked, Target};
 use crate::keys::issuer::Issuer;
 use crate::keys::{ClusterKeys, KeysError};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::fs;
@@ -40,6 +42,14 @@ pub(super) const REPLACED: &str = "replaced.pub";
 /// The recorded reason for revoking the old key.
 const REASON: &str = "replaced by another key of the node";
 
+// The descriptions of the steps.
+const GENERATE: &str = "generate a new key on its host";
+const CERTIFY: &str = "certify its new key";
+const SWITCH: &str = "switch to its new key";
+const PROVE: &str = "test logins with its new key";
+const SETTLE: &str = "delete its old key";
+const REVOKE: &str = "revoke its old key";
+
 /// A node whose key was replaced.
 pub struct Replaced {
     /// The fingerprint of the node's new key.
@@ -47,6 +57,8 @@ pub struct Replaced {
     /// The revocation of the old key.
     pub revoked: Revoked,
     pub delivered: Vec<Delivered>,
+    /// The users whose `known_hosts` still accepts the old key.
+    pub holders: Holders,
 }
 
 impl ClusterKeys {
@@ -77,9 +89,19 @@ impl KeyManager<'_> {
             on_step(&format!("{name}: record the old key"))?;
             let path = issuer.keys().node_path(name, REPLACED);
             let key = parse_public(&path, &self.installed_key(node)?)?;
+            make_directory(&issuer.keys().node_path(name, ""))?;
             write_text(&path, &certify::public_line(&key))?;
         }
         self.replace_node_key(&mut issuer, node, on_step)
+    }
+
+    /// Returns the steps of [`KeyManager::rotate_node`], and the users who will need new files.
+    /// Changes nothing.
+    pub fn preview_node_rotation(&self, name: &str) -> Result<(Vec<String>, Holders), Failure> {
+        self.cluster.known_node(name)?;
+        let steps = [GENERATE, CERTIFY, SWITCH, PROVE, SETTLE, REVOKE];
+        let holders = self.holders(&self.cluster.current_keys()?.0, CaRole::Host)?;
+        Ok((steps.map(|step| format!("{name}: {step}")).into(), holders))
     }
 
     /// Continues all unfinished rotations of node keys. Skips the nodes that the operator has
@@ -124,25 +146,26 @@ impl KeyManager<'_> {
         // Step 2. Generate a new key only if the node still uses the old key. Otherwise an earlier
         // run has already made the node switch.
         if old.is_some_and(|old| old.key_data() == key.key_data()) {
-            on_step(&format!("{name}: make another key on its host"))?;
+            on_step(&format!("{name}: {GENERATE}"))?;
             line = host.next_node_key(&paths, name)?;
             key = parse_public(&record, &line)?;
         }
 
         // Step 3.
-        on_step(&format!("{name}: certify its new key"))?;
+        on_step(&format!("{name}: {CERTIFY}"))?;
         let now = SystemTime::now();
         issuer.ensure_node(name, node.id, &line, now)?;
         if issuer.ensure_operator(now)? {
             on_step("issue the operator's certificate")?;
         }
-        on_step(&format!("{name}: have it use its new key"))?;
+        self.record_on_hosts(issuer.keys(), on_step)?;
+        on_step(&format!("{name}: {SWITCH}"))?;
         let reached = self.deliver_to(issuer.keys(), node, Some(&line), false)?;
 
         // Step 4.
         let is_running = reached == DeliveryState::Active;
         if is_running {
-            on_step(&format!("{name}: make new logins with it"))?;
+            on_step(&format!("{name}: {PROVE}"))?;
             let client = self.strict_client(issuer.keys())?;
             let others = self.cluster.named_nodes(&[])?;
             let proven = self.prove_logins(&client, issuer.keys(), &[node], &others);
@@ -154,17 +177,23 @@ impl KeyManager<'_> {
         }
 
         // Step 5.
-        on_step(&format!("{name}: keep its new key only"))?;
+        on_step(&format!("{name}: {SETTLE}"))?;
         host.settle_node_key(&paths)?;
-        on_step(&format!("{name}: revoke its key before"))?;
-        let revoked = issuer.revoke(&Target::File(record.clone()), REASON, now)?;
+        on_step(&format!("{name}: {REVOKE}"))?;
+        // Also revoke any earlier key that is still valid, such as that of a lost disk.
+        let mut earlier = issuer.keys().node_keys(name)?;
+        earlier.retain(|it| it.key_data() != key.key_data() && !issuer.keys().revokes(it));
+        let earlier = earlier.iter().map(certify::print).collect();
+        let old = Target::File(record.clone());
+        let revoked = issuer.revoke_for(&old, earlier, REASON.into(), now)?;
         let delivered = self.deliver(issuer.keys(), on_step)?;
         if is_running {
             let client = self.strict_client(issuer.keys())?;
             self.wait_connected(&client, node, &self.nodes_not_left_out(), Instant::now())?;
         }
         fs::remove_file(&record).map_err(KeysError::file("remove", &record))?;
-        Ok(Replaced { key: certify::print(&key), revoked, delivered })
+        let holders = self.holders(issuer.keys(), CaRole::Host)?;
+        Ok(Replaced { key: certify::print(&key), revoked, delivered, holders })
     }
 }
 

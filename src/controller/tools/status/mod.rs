@@ -31,8 +31,24 @@ use crate::host::{HostState, NodePaths};
 use crate::plan::planner::plan_nodes;
 use crate::plan::scale::scaled;
 use overview::{Observed, Overview, overview};
+use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeMap;
+
+/// Returns a warning if a CA rotation is unfinished, whichever copy of the keys directory began it.
+/// `epoch` is that of the newest trust bundle that a node reports.
+pub fn unfinished_rotation(cluster: &Cluster, epoch: Option<u64>) -> Option<String> {
+    let mut keys = cluster.existing_keys().ok()?;
+    if epoch > Some(keys.trust_bundle().epoch) {
+        keys = cluster.current_trust(&cluster.named_nodes(&[]).ok()?).ok()?;
+    }
+    let role = CaRole::ALL.into_iter().find(|it| keys.trust_bundle().ca_keys(*it).count() > 1)?;
+    Some(ctl_hint!(
+        "warning: the rotation of the {role} CA is unfinished; when the users have their new \
+         files, run this with the keys directory that began it: {}",
+        "keys resume"
+    ))
+}
 
 /// Each host's state, or the error from inspecting it, by node name.
 type HostStates = BTreeMap<String, Result<HostState, String>>;

@@ -2,6 +2,7 @@
 
 use crate::facts::cluster::Cluster;
 use crate::facts::found::Facts;
+use crate::facts::sidecar_files::certificates_found;
 use crate::facts::sidecar_ports::PortSettings;
 use crate::facts::sidecars::Sidecar;
 use crate::host::sidecar::call::{SidecarState, Task};
@@ -41,9 +42,9 @@ pub struct SidecarStatus {
 pub fn status(cluster: &Cluster) -> Result<Vec<SidecarStatus>, Failure> {
     let all = Sidecar::all(cluster)?;
     let keys = cluster.open_keys().ok().flatten();
-    Ok(in_parallel(&all, |sidecar| {
-        describe(sidecar, keys.as_ref(), sidecar.execute(cluster, keys.as_ref(), Task::Look(None)))
-    }))
+    let found = in_parallel(&all, |it| it.execute(cluster, keys.as_ref(), Task::Look(None)));
+    let keys = keys.and_then(|keys| keys.with_certificates(certificates_found(&found)).ok());
+    Ok(all.iter().zip(found).map(|(it, found)| describe(it, keys.as_ref(), found)).collect())
 }
 
 /// Returns whether any sidecar is waiting for an etcd import. Queries only the sidecars that were

@@ -14,7 +14,6 @@ use super::bundle::{CaRole, fingerprint};
 use super::ca_key::Signing;
 use super::checks::{FORCE_COMMAND, SOURCE_ADDRESS};
 use super::identity::{self, TrustError, is_person_name};
-use super::revoked_names::EPOCH_EXTENSION;
 use super::rights::Rights;
 use super::source::AddressList;
 use crate::advice::Advise;
@@ -216,7 +215,7 @@ pub fn host_certificate(
         key_id: format!("{principal}/{serial}"),
         principals: vec![principal],
         options: Vec::new(),
-        revocation_stamps: None,
+        extensions: Vec::new(),
     };
     certificate.sign(ca, subject, serial, validity)
 }
@@ -239,7 +238,7 @@ pub fn peer_certificate(
         key_id: format!("{principal}/{serial}"),
         principals: vec![principal],
         options: Vec::new(),
-        revocation_stamps: None,
+        extensions: Vec::new(),
     };
     certificate.sign(ca, subject, serial, validity)
 }
@@ -256,16 +255,12 @@ pub fn person_certificate(
     serial: u64,
     validity: Validity,
 ) -> Result<Certificate, IssueError> {
-    person_certificate_after(None, ca, subject, grant, cluster, serial, validity)
+    person_certificate_with(Vec::new(), ca, subject, grant, cluster, serial, validity)
 }
 
-/// Like [`person_certificate`], but for a name that may have been revoked before.
-///
-/// Revoking a name invalidates all certificates issued to that name so far. A certificate proves
-/// that it was issued later by listing the revocation's ID. `revocation_stamps` holds the IDs to
-/// list in the new certificate.
-pub fn person_certificate_after(
-    revocation_stamps: Option<String>,
+/// Like [`person_certificate`], with these extensions. Each is a name and a value.
+pub fn person_certificate_with(
+    extensions: Vec<(&'static str, String)>,
     ca: &impl Signing,
     subject: &PublicKey,
     grant: &PersonGrant,
@@ -289,8 +284,7 @@ pub fn person_certificate_after(
         options.push((FORCE_COMMAND, command.clone()));
     }
     let key_id = format!("{name}@{cluster}/{serial}");
-    let certificate =
-        Unsigned { kind: CertType::User, key_id, principals, options, revocation_stamps };
+    let certificate = Unsigned { kind: CertType::User, key_id, principals, options, extensions };
     certificate.sign(ca, subject, serial, validity)
 }
 
@@ -299,8 +293,7 @@ struct Unsigned {
     key_id: String,
     principals: Vec<String>,
     options: Vec<(&'static str, String)>,
-    /// See `person_certificate_after`.
-    revocation_stamps: Option<String>,
+    extensions: Vec<(&'static str, String)>,
 }
 
 impl Unsigned {
@@ -335,8 +328,8 @@ impl Unsigned {
         for (option, value) in self.options {
             builder.critical_option(option, value).map_err(failed)?;
         }
-        if let Some(stamps) = self.revocation_stamps {
-            builder.extension(EPOCH_EXTENSION, stamps).map_err(failed)?;
+        for (extension, value) in self.extensions {
+            builder.extension(extension, value).map_err(failed)?;
         }
         let unsigned = |error| match ca.refusal() {
             Some(reason) => IssueError::Refused { what: what.clone(), reason },

@@ -25,7 +25,7 @@ use std::fmt;
 
 /// The certificate extension that holds the stamps, separated by commas. OpenSSH and older nodes
 /// ignore it.
-pub(super) const EPOCH_EXTENSION: &str = "revocation-epoch@paxos";
+pub const EPOCH_EXTENSION: &str = "revocation-epoch@paxos";
 
 /// The maximum number of stamps in a certificate. If a name was revoked several times, a new
 /// certificate also records the stamps of the earlier revocations. That keeps the certificate valid

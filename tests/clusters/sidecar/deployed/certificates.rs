@@ -10,6 +10,7 @@ use super::fixture::{
 };
 use crate::keys::fixtures::{copy_keys_directory, ctl_with_keys, issue_without_revoking};
 use crate::permit;
+use paxos_ssh_interface::transport::pki::certify::{new_key, write_private_key};
 use serde_json::Value;
 use std::fs;
 use std::process::Command;
@@ -99,7 +100,7 @@ fn permissions_are_narrowed_although_the_host_of_a_node_is_unreachable() {
 }
 
 /// Issues a certificate and returns it, but restores the keys directory to its earlier state, as if
-/// another copy had issued the certificate.
+/// a copy with release 0.7.0 had issued the certificate.
 fn issue_from_another_copy(cluster: &Cluster, permissions: &str) -> String {
     let (keys, saved) = (cluster.path("keys"), cluster.path("saved"));
     run(Command::new("cp").arg("-a").arg(&keys).arg(&saved), b"").expect(0);
@@ -117,7 +118,7 @@ fn a_stale_copy_of_the_keys_signs_only_the_current_permissions() {
     let installed = sidecar_directory(&cluster, "app").join("key-cert.pub");
     let superseded = fs::read_to_string(&installed).unwrap();
     let issued = || {
-        let list = cluster.keys(&["list", "-o", "json"]).expect(0).json();
+        let list = cluster.keys(&["list", "--all", "-o", "json"]).expect(0).json();
         let all = list["issued"].as_array().unwrap().iter();
         all.filter(|certificate| certificate["person"] == "sidecar@app")
             .cloned()
@@ -147,27 +148,21 @@ fn a_stale_copy_of_the_keys_signs_only_the_current_permissions() {
     // A host that was restored from a backup does not get its old permissions renewed.
     issue_due_for_renewal(&cluster, "write:c/");
     fs::write(&installed, superseded).unwrap();
-    let before = issued().len();
-    assert!(cluster.keys(&["renew"]).expect(0).output().contains("no permission in common"));
-    assert_eq!(issued().len(), before);
+    cluster.keys(&["renew"]).expect(0);
+    paxos_via(&cluster, "app", "put c/k v").expect(0);
+    paxos_via(&cluster, "app", "put /app/k v").expect(77);
 }
 
 #[test]
-fn conflicting_permissions_fail_a_command_that_must_replace_the_certificate() {
+fn a_key_without_a_certificate_fails_a_command_that_must_replace_the_certificate() {
     let _permit = permit::ordinary();
     let cluster = deploy_cluster(&[APP]);
-    let installed = sidecar_directory(&cluster, "app").join("key-cert.pub");
-    // The installed certificate and the newest issued one have no permission in common. In the
-    // first case the installed one expires soon, and in the second its CA is being
-    // replaced, so the rotation pauses.
-    for (lifetime, command, exit_code) in
-        [("1d", &["renew"][..], 78), ("90d", &["rotate", "--ca", "operator"], 2)]
-    {
-        issue_for_app(&cluster, "write:b/", lifetime);
-        fs::copy(cluster.path("keys/people/sidecar@app-cert.pub"), &installed).unwrap();
-        issue_due_for_renewal(&cluster, "write:c/");
+    let key = sidecar_directory(&cluster, "app").join("key");
+    for (command, exit_code) in [(&["renew"][..], 78), (&["rotate", "--ca", "operator"], 2)] {
+        issue_due_for_renewal(&cluster, "write:/app/");
+        write_private_key(&key, &new_key("").unwrap()).unwrap();
         let output = cluster.keys(command).expect(exit_code).output();
-        assert!(output.contains("must be replaced") && output.contains("--limit app"), "{output}");
+        assert!(output.contains("has no valid") && output.contains("--limit app"), "{output}");
         cluster.ctl(&["deploy", "--yes", "--limit", "app"]).expect(0);
         cluster.keys(&["renew"]).expect(0);
         paxos_via(&cluster, "app", "put /app/k v").expect(0);
@@ -175,7 +170,7 @@ fn conflicting_permissions_fail_a_command_that_must_replace_the_certificate() {
 }
 
 #[test]
-fn a_stale_copy_of_the_keys_does_not_renew_a_sidecar_that_it_cannot_read() {
+fn a_renewal_that_cannot_read_a_sidecar_does_not_undo_its_new_permissions() {
     let _permit = permit::ordinary();
     let cluster = deploy_cluster(&[APP]);
     let [installed, owner] =
@@ -186,14 +181,11 @@ fn a_stale_copy_of_the_keys_does_not_renew_a_sidecar_that_it_cannot_read() {
     // `paxos-ctl` cannot read the installed certificate.
     let original_owner = fs::read(&owner).unwrap();
     fs::write(&owner, "host app of cluster 7\n").unwrap();
-    let before = certificate_states(&cluster, "sidecar@app").len();
     for command in [&["rotate", "--operators"][..], &["renew", "--person", "sidecar@app"]] {
         assert_ne!(cluster.keys(command).code(), 0, "{command:?}");
-        assert_eq!(certificate_states(&cluster, "sidecar@app").len(), before, "{command:?}");
     }
     fs::write(&owner, original_owner).unwrap();
     cluster.keys(&["renew"]).expect(0);
-    assert_eq!(certificate_states(&cluster, "sidecar@app").len(), before + 1);
     paxos_via(&cluster, "app", "put /other v").expect(0);
 }
 

@@ -50,7 +50,7 @@ pub fn is_running(pid: &Value) -> bool {
 
 /// Returns the state, such as `valid` or `revoked`, of each certificate issued to `person`.
 pub fn certificate_states(cluster: &Cluster, person: &str) -> Vec<Value> {
-    let list = cluster.keys(&["list", "-o", "json"]).expect(0).json();
+    let list = cluster.keys(&["list", "--all", "-o", "json"]).expect(0).json();
     let issued = list["issued"].as_array().unwrap().iter();
     issued
         .filter(|certificate| certificate["person"] == person)

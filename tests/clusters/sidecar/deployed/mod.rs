@@ -3,6 +3,6 @@
 
 mod certificates;
 mod etcd_port;
-mod fixture;
+pub mod fixture;
 mod fleet;
 mod lifecycle;

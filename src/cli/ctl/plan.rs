@@ -3,7 +3,7 @@
 use super::reply::Reply;
 use crate::exit;
 use paxos_ssh_controller::apply::deploy::replaced::{
-    change_of_program, changes_any, kept_programs,
+    available_upgrade, change_of_program, changes_any, kept_programs,
 };
 use paxos_ssh_controller::apply::runs::operation::DeployOptions;
 use paxos_ssh_controller::apply::runs::resume::unfinished_work;
@@ -216,6 +216,7 @@ pub(super) fn note_program(cluster: &Cluster, facts: &Facts, plan: &mut Plan) {
         plan.notes.extend(change_of_program(cluster, facts));
     }
     plan.notes.extend(kept_programs(facts));
+    plan.notes.extend(available_upgrade(cluster, facts));
 }
 
 pub(super) fn show_plan(

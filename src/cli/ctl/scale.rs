@@ -39,6 +39,7 @@ pub(super) fn scale_to(
         // list all nodes, whether or not they vote, so scaling does not change those settings.
         let mut facts = gather(cluster, given.desired, Default::default(), Some(&[].into()))?;
         check_voters(&cluster.topology, &facts, voters)?;
+        facts.voters_on_hosts = None;
         if let Some(state) = &mut facts.state {
             set_voters(state, &cluster.topology, voters);
         }

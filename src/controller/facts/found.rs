@@ -7,9 +7,11 @@
 use super::access::{AccessLists, AccountIds};
 use super::observe::membership::Membership;
 use super::placement::homes::Elsewhere;
+use super::programs::CommonBinary;
 use super::sidecar_files::SidecarFacts;
 use super::state::{ClusterState, GenesisDelivery};
 use super::trust::CatchUp;
+use super::voters::VoterLimit;
 use crate::host::HostState;
 use crate::host::found::{FileState, OtherBinary, PortHolder};
 use paxos_ssh_core::paxos::ballot::NodeId;
@@ -157,6 +159,10 @@ pub struct Facts {
     /// The result of updating the controller's trust bundle, in memory, from the bundles on the
     /// hosts. The other facts are based on the updated bundle.
     pub catch_up: Option<CatchUp>,
+    /// The binary that most nodes run, unless it is the desired one.
+    pub common_binary: Option<CommonBinary>,
+    /// The limit on the number of voters that most hosts have, if they agree on one.
+    pub voters_on_hosts: Option<VoterLimit>,
     /// Who may use each running node.
     pub access: BTreeMap<String, AccessReport>,
     /// Whether the operator's certificate exists and does not need renewal.

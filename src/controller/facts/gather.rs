@@ -12,7 +12,7 @@ use super::omitted;
 use super::placement::homes::{drop_replaced, elsewhere, must_not_be_elsewhere};
 use super::placement::host_records::recorded_paths;
 use super::placement::locate::{Evidence, Owner, found_elsewhere, listed, owner};
-use super::programs::Choice;
+use super::programs::{self, CommonBinary, is_managed, keeps};
 use super::settings_file::{addresses_text, can_reload_to, settings};
 use super::sidecar_files::inspect;
 use super::sidecars::warn_about_unknown;
@@ -49,6 +49,7 @@ pub fn gather(
 ) -> Result<Facts, Failure> {
     let removals = omitted::take_removals(&mut options);
     let mut facts = of_nodes(cluster, options)?;
+    facts.voters_on_hosts = cluster.voters_on_hosts();
     let nodes = &cluster.topology.nodes;
     let members = facts.members();
 
@@ -99,7 +100,8 @@ pub fn gather(
     if let Some(keys) = &keys {
         facts.unknown_sidecars = warn_about_unknown(cluster, keys, &facts.access);
     }
-    facts.sidecars = inspect(cluster, keys, &desired.sidecars, limit);
+    let common = facts.common_binary.as_ref().and_then(|it| it.file.as_deref());
+    facts.sidecars = inspect(cluster, keys, &desired.sidecars, limit, common);
     let notes = omitted::spare(cluster, &removals, &mut facts)?;
     facts.unknown_sidecars.extend(notes);
     Ok(facts)
@@ -469,15 +471,17 @@ fn check_binaries(cluster: &Cluster, facts: &mut Facts) {
     let read = |path: &PathBuf| {
         Build::of(&paxos_ssh_interface::files::bounded::read_executable(path).ok()?)
     };
-    let choice = Choice::of(cluster, facts.state.as_ref());
+    facts.common_binary = CommonBinary::find(cluster, facts);
     let mut newest = Vec::new();
     for node in &cluster.topology.nodes {
-        let executable = cluster.executable(facts.state.as_ref(), node);
-        let Some(build) = builds.entry(executable).or_insert_with_key(read) else { continue };
+        let executable = facts.executable(cluster, node);
+        let Some(build) = builds.entry(executable.clone()).or_insert_with_key(read) else {
+            continue;
+        };
         let Some(found) = facts.nodes.get_mut(&node.name) else { continue };
         if let Some(installed) = &found.other_binary
             && node.binary.is_none()
-            && choice.keeps(installed, build)
+            && keeps(cluster, installed)
         {
             newest.push(installed.cluster_versions.1);
             found.keeps_binary = true;
@@ -485,6 +489,21 @@ fn check_binaries(cluster: &Cluster, facts: &mut Facts) {
             continue;
         }
         newest.push(build.cluster_versions.1);
+        let is_new = is_managed(node) && !found.log && found.unreachable.is_none();
+        let common = facts.common_binary.as_ref().filter(|_| is_new);
+        if common.is_some_and(|it| it.file.is_some()) {
+            found.executable = programs::compare(cluster, node, &executable);
+        }
+        if let Some(CommonBinary { build: Build { version, .. }, .. }) = common
+            && *version != build.version
+        {
+            found.incompatible = Some(format!(
+                "is release {}, but most nodes run {version}. Supply their binary with `upgrade \
+                 --binary FILE`, or upgrade them first",
+                build.version
+            ));
+            continue;
+        }
         let is_sent = found.executable != FileState::Same && found.unreachable.is_none();
         found.incompatible = match facts.version {
             Some(version) if is_sent && !build.runs(version) => Some(format!(

@@ -5,7 +5,7 @@
 //! * [`trust`] checks that the hosts hold this cluster, and finds their newest trust bundle.
 //! * [`record`] reads and writes the record of certificates on the hosts.
 //! * [`observe`] queries the running nodes, and [`members`] asks them for the members.
-//! * [`programs`] decides which hosts keep their binaries.
+//! * [`programs`] decides which binary each host gets, and [`voters`] how many nodes vote.
 //! * [`placement`] detects nodes that are not at their inventory location.
 //! * [`settings_file`] and [`sidecar_files`] generate the desired files, and [`access`] reads the
 //!   installed access lists.
@@ -25,7 +25,7 @@ pub mod observe;
 pub(crate) mod old_releases;
 mod omitted;
 pub mod placement;
-pub(crate) mod programs;
+pub mod programs;
 pub mod record;
 pub mod settings_file;
 pub(crate) mod sidecar_files;
@@ -33,3 +33,4 @@ pub(crate) mod sidecar_ports;
 pub mod sidecars;
 pub mod state;
 pub(crate) mod trust;
+pub mod voters;

@@ -1,119 +1,95 @@
-//! Decides whether a deployment leaves a host's binary as it is.
+//! Decides which binary a deployment gives each host.
 //!
-//! The controller records the binary that the last upgrade or rollback selected in its keys
-//! directory, and each operator may have a separate copy of that directory. A host whose binary
-//! differs from the locally selected one is therefore not necessarily outdated: another operator
-//! may have upgraded the cluster or rolled it back. The decision for a host depends only on that
-//! host's binary.
+//! Each operator may have a separate copy of the keys directory, and only one copy records an
+//! upgrade or a rollback. So a deployment leaves every working binary as it is, and gives a new
+//! host the binary that most nodes run.
 
 use super::cluster::Cluster;
-use super::journal::{Run, runs};
-use super::state::ClusterState;
+use super::found::{Facts, NodeFacts};
+use crate::desired::NodeSpec;
+use crate::host::found::FileState;
+use crate::host::wait::in_parallel;
+use crate::host::{Layout, NodePaths, Wanted};
 use paxos_ssh_interface::wire::build::{Build, is_too_old};
+use std::path::{Path, PathBuf};
 
-/// Why a deployment would install a binary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Choice {
-    /// `upgrade`, `rollback` or the inventory names it.
-    Explicit,
-    /// An earlier upgrade or rollback selected it, and has not been completed.
-    Unfinished,
-    /// An earlier upgrade or rollback selected it, and was completed.
-    Finished,
-    /// It is the running `paxos-ctl`.
-    Controller,
+/// Returns whether a host without `paxos_binary` keeps its `installed` binary. Only `upgrade` and
+/// `rollback` set `cluster.binary`.
+pub(crate) fn keeps(cluster: &Cluster, installed: &Build) -> bool {
+    cluster.binary.is_none() && !is_too_old(&installed.version)
 }
 
-impl Choice {
-    /// Returns the choice for the hosts without `paxos_binary`.
-    pub(crate) fn of(cluster: &Cluster, state: Option<&ClusterState>) -> Choice {
-        if cluster.binary.is_some() {
-            return Choice::Explicit;
-        }
-        if state.is_none_or(|state| state.program.is_none()) {
-            return Choice::Controller;
-        }
-        // Read the journals of earlier `paxos-ctl` runs, newest first. If they are unreadable, the
-        // result is `Finished`, so the hosts keep their binaries.
-        let runs = runs(&cluster.keys_dir).unwrap_or_default();
-        // Find the newest run that shows whether the upgrade or rollback was completed. That is
-        // either the upgrade or rollback itself, or a later successful deployment to all hosts,
-        // which completes it.
-        let is_decisive = |run: &&Run| match run.verb.as_str() {
-            "upgrade" | "rollback" => true,
-            "deploy" => run.is_done() && !run.words.iter().any(|it| it.starts_with("--limit")),
-            _ => false,
-        };
-        match runs.iter().find(is_decisive) {
-            Some(run) if !run.is_done() => Choice::Unfinished,
-            _ => Choice::Finished,
-        }
+/// Returns whether the release `version` is older than the release `other`. A pre-release such as
+/// `0.8.0-rc1` comes before its release.
+pub(crate) fn is_older(version: &str, other: &str) -> bool {
+    fn order(version: &str) -> (Vec<u64>, bool, &str) {
+        let version = version.split('+').next().unwrap_or_default();
+        let (numbers, pre_release) = version.split_once('-').unwrap_or((version, ""));
+        let numbers = numbers.split('.').map_while(|part| part.parse().ok()).collect();
+        (numbers, pre_release.is_empty(), pre_release)
     }
+    order(version) < order(other)
+}
 
-    /// Returns whether a host keeps its `installed` binary, which differs from the `wanted` one.
-    pub(crate) fn keeps(self, installed: &Build, wanted: &Build) -> bool {
-        if is_too_old(&installed.version) {
-            return false;
-        }
-        let installed = release_order(installed);
-        let wanted = release_order(wanted);
-        match self {
-            Choice::Explicit => false,
-            Choice::Unfinished => installed > wanted,
-            Choice::Finished => true,
-            Choice::Controller => installed >= wanted,
-        }
+/// Returns whether a node's binary is set neither by the inventory nor by a container image.
+pub(crate) fn is_managed(node: &NodeSpec) -> bool {
+    node.binary.is_none() && node.layout != Layout::Image
+}
+
+/// Compares a node's binary with the local `file`.
+pub(super) fn compare(cluster: &Cluster, node: &NodeSpec, file: &Path) -> FileState {
+    let wanted = Wanted { executable: Some(file), files: &[] };
+    cluster.host.find(&NodePaths::of(node), &wanted).map_or(FileState::Absent, |it| it.executable)
+}
+
+/// The binary that most nodes run, if it is not the one that the keys directory selects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommonBinary {
+    pub(crate) build: Build,
+    /// The local file with its checksum, if there is one. A binary never comes from another host.
+    pub(crate) file: Option<PathBuf>,
+}
+
+impl CommonBinary {
+    pub(super) fn find(cluster: &Cluster, facts: &Facts) -> Option<CommonBinary> {
+        let nodes = cluster.topology.nodes.iter().filter(|node| is_managed(node));
+        let nodes = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?)));
+        let nodes: Vec<(&NodeSpec, &NodeFacts)> = nodes.filter(|(_, found)| found.log).collect();
+        let is_most = |count: usize| 2 * count > nodes.len();
+        let kept = nodes.iter().filter_map(|(_, found)| found.other_binary.as_ref());
+        let kept = Vec::from_iter(kept.filter(|installed| keeps(cluster, installed)));
+        let build = *kept.iter().find(|it| is_most(kept.iter().filter(|one| one == it).count()))?;
+
+        let previous = facts.state.as_ref().and_then(|state| state.previous.as_ref());
+        let previous = previous.map(|program| program.path(&cluster.keys_dir));
+        let file = previous.into_iter().chain([cluster.own_binary.clone()]).find(|file| {
+            let states = in_parallel(&nodes, |(node, _)| compare(cluster, node, file));
+            is_most(states.iter().filter(|state| **state == FileState::Same).count())
+        });
+        Some(CommonBinary { build: build.clone(), file })
     }
 }
 
-/// Returns a key that sorts releases from old to new. A pre-release such as `0.7.0-rc1` comes
-/// before its release. Builds of one version are sorted by the newest cluster version that they
-/// support.
-fn release_order(build: &Build) -> (Vec<u64>, bool, &str, u16) {
-    let version = build.version.split('+').next().unwrap_or_default();
-    let (numbers, pre_release) = version.split_once('-').unwrap_or((version, ""));
-    let numbers = numbers.split('.').map_while(|part| part.parse().ok()).collect();
-    (numbers, pre_release.is_empty(), pre_release, build.cluster_versions.1)
+impl Facts {
+    /// Returns the local path of the executable to install on a node.
+    pub(crate) fn executable(&self, cluster: &Cluster, node: &NodeSpec) -> PathBuf {
+        let common = self.common_binary.as_ref().and_then(|it| it.file.clone());
+        let is_new = is_managed(node) && self.nodes.get(&node.name).is_some_and(|it| !it.log);
+        common.filter(|_| is_new).unwrap_or_else(|| cluster.executable(self.state.as_ref(), node))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Releases from old to new, each with its newest cluster version.
-    const RELEASES: [(&str, u16); 7] = [
-        ("0.7.0", 8),
-        ("0.7.0", 9),
-        ("0.8.0-rc1", 9),
-        ("0.8.0-rc2", 9),
-        ("0.8.0", 9),
-        ("0.10.0", 9),
-        ("1.0.0", 9),
-    ];
-
-    fn keeps(choice: Choice, installed: (&str, u16), wanted: (&str, u16)) -> bool {
-        let build = |(version, newest): (&str, u16)| Build {
-            version: version.to_owned(),
-            cluster_versions: (1, newest),
-        };
-        choice.keeps(&build(installed), &build(wanted))
-    }
-
     #[test]
-    fn only_an_explicit_choice_installs_an_older_release() {
-        for (here, installed) in RELEASES.into_iter().enumerate() {
-            for (there, wanted) in RELEASES.into_iter().enumerate() {
-                let kept =
-                    [Choice::Explicit, Choice::Unfinished, Choice::Finished, Choice::Controller]
-                        .map(|choice| keeps(choice, installed, wanted));
-                let expected = [false, here > there, true, here >= there];
-                assert_eq!(kept, expected, "{installed:?} is installed, {wanted:?} is wanted");
+    fn releases_are_ordered_by_number_and_after_their_pre_releases() {
+        let releases = ["0.7.0", "0.8.0-rc1", "0.8.0-rc2", "0.8.0", "0.10.0", "1.0.0"];
+        for (here, version) in releases.into_iter().enumerate() {
+            for (there, other) in releases.into_iter().enumerate() {
+                assert_eq!(is_older(version, other), here < there, "{version}, {other}");
             }
         }
-    }
-
-    #[test]
-    fn an_unsupported_release_is_always_replaced() {
-        assert!(!keeps(Choice::Finished, ("0.6.0", 7), ("0.7.0", 8)));
     }
 }

@@ -2,7 +2,7 @@
 //! settings. [`inspect`] compares them with the files on the sidecar's host.
 
 use super::cluster::Cluster;
-use super::programs::Choice;
+use super::programs::keeps;
 use super::sidecars::Sidecar;
 use crate::desired::etcd_port::EtcdPort;
 use crate::desired::sidecars::SidecarSpec;
@@ -26,7 +26,7 @@ use paxos_ssh_interface::wire::error::Failure;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 /// The lifetime of a sidecar's certificate, which is the same as for a node's certificate.
@@ -81,7 +81,7 @@ pub(crate) fn program(
 
 /// Returns the sidecar's installed binary, if it differs from `wanted` and is to be kept.
 fn kept_binary(
-    choice: Choice,
+    cluster: &Cluster,
     sidecar: &Sidecar,
     found: &SidecarState,
     wanted: &Result<Program, Failure>,
@@ -91,7 +91,7 @@ fn kept_binary(
         return None;
     }
     let installed = found.binary.as_ref()?.build();
-    choice.keeps(&installed, &wanted.build()).then_some(installed)
+    keeps(cluster, &installed).then_some(installed)
 }
 
 impl Sidecar {
@@ -284,7 +284,8 @@ pub struct SidecarFacts {
     pub is_narrowed: bool,
 }
 
-/// Inspects the hosts of all sidecars, or only of the sidecars listed in `only`.
+/// Inspects the hosts of all sidecars, or only of the sidecars listed in `only`. A new sidecar
+/// gets `common_binary`, if that is given.
 ///
 /// The result contains an `Err` if a sidecar's installation record or certificate in the local keys
 /// directory is unusable. Such an error does not abort the `paxos-ctl` command.
@@ -293,6 +294,7 @@ pub(crate) fn inspect(
     keys: Option<ClusterKeys>,
     specs: &[SidecarSpec],
     only: Option<&BTreeSet<String>>,
+    common_binary: Option<&Path>,
 ) -> Vec<Result<SidecarFacts, Failure>> {
     let mut all = match Sidecar::with_access(cluster, keys.as_ref()) {
         Ok(all) => all,
@@ -308,16 +310,20 @@ pub(crate) fn inspect(
         Ok(keys) => keys,
         Err(error) => return vec![Err(error.into())],
     };
-    let choice = Choice::of(cluster, cluster.state().ok().flatten().as_ref());
 
     // Cache the binaries' descriptions, so that each file is read only once.
     let mut programs = BTreeMap::new();
     let to_facts = |(sidecar, found): (Sidecar, Result<SidecarState, Failure>)| {
         // A host that could not be inspected counts as empty.
         let installed = found.clone().unwrap_or_default();
-        let file = program(cluster, &sidecar, installed.architecture.clone())?;
+        let is_new =
+            installed.program.is_none() && sidecar.wanted.iter().any(|it| it.binary.is_none());
+        let file = match common_binary.filter(|_| is_new) {
+            Some(file) => for_architecture(file, installed.architecture.as_deref()),
+            None => program(cluster, &sidecar, installed.architecture.clone())?,
+        };
         let program = programs.entry(file.clone()).or_insert_with(|| Program::of(&file)).clone();
-        let kept_binary = kept_binary(choice, &sidecar, &installed, &program);
+        let kept_binary = kept_binary(cluster, &sidecar, &installed, &program);
         let certificate = keys.as_ref().map_or(Ok(None), |keys| sidecar.certificate(keys))?;
         // The cluster's keys and the sidecar's newest certificate, if both exist.
         let issued = keys.as_ref().zip(certificate.as_ref());

@@ -53,11 +53,6 @@ impl Program {
         Ok(Program { version, sum, cluster_versions })
     }
 
-    /// Returns the contents of the binary's build marker.
-    pub(crate) fn build(&self) -> Build {
-        Build { version: self.version.clone(), cluster_versions: self.cluster_versions }
-    }
-
     /// Returns a display name that consists of the version and a prefix of the checksum.
     pub fn name(&self) -> String {
         format!("{}-{}", self.version, self.sum.get(..SUM_CHARS).unwrap_or(&self.sum))

@@ -30,6 +30,9 @@ use std::fs::{self, File};
 /// new CA's public key, which identifies the rotation.
 pub(crate) const PAUSED: &str = "paused";
 
+/// The file that exists while `keys rotate --all` is unfinished.
+pub(crate) const ROTATING_ALL: &str = "rotating-all";
+
 /// The stage of a CA rotation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -92,6 +95,12 @@ impl ClusterKeys {
         let paused = read_key(&self.directory.join(PAUSED))?;
         let new = read_public(&self.directory, &new_ca_file(role))?;
         Ok(paused.zip(new).is_some_and(|(paused, new)| paused.key_data() == new.key_data()))
+    }
+
+    /// Returns whether `keys rotate --all` is unfinished. Its rotations neither pause for users nor
+    /// certify them.
+    pub(crate) fn is_rotating_all(&self) -> bool {
+        self.directory.join(ROTATING_ALL).exists()
     }
 
     /// Returns the CA that is being rotated, if any, and its stage.

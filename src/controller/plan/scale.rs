@@ -4,7 +4,7 @@
 //! `paxos_acceptors`. With a limit, the extra nodes become learners, which store the data and can
 //! replace a voter.
 //!
-//! The state file of `paxos-ctl` records only the limit, and not the names of the voters. Each
+//! The hosts and the state file record only the limit, and not the names of the voters. Each
 //! deployment therefore selects the voters again. It keeps the current voters where possible,
 //! including nodes that the cluster has promoted automatically.
 
@@ -45,7 +45,7 @@ pub fn set_voters(state: &mut ClusterState, topology: &Topology, voters: usize) 
 /// Applies the voter limit to the topology. Returns it unchanged if there is no limit or the
 /// inventory has role groups.
 pub(crate) fn scaled<'i>(topology: &'i Topology, facts: &Facts) -> Cow<'i, Topology> {
-    let voters = facts.state.as_ref().and_then(|state| state.voters);
+    let voters = facts.voter_limit();
     let members = if topology.has_role_groups() { None } else { facts.members() };
     let (Some(voters), Some(now)) = (voters, members) else { return Cow::Borrowed(topology) };
     let voting = choose(topology, facts, &now, usize::from(voters));

@@ -5,11 +5,11 @@
 
 use super::controller::Controller;
 use super::next_release::{self, NEXT_VERSION, THIS_VERSION};
-use crate::exit::{BAD_SETTINGS, CHANGES_PENDING, NO_QUORUM, NOT_FOUND, USAGE};
+use crate::exit::{BAD_SETTINGS, NO_QUORUM, NOT_FOUND, USAGE};
 use crate::permit;
 use std::fs;
 use std::process::Command;
-use support::{Cluster, NODES, poll_until, run};
+use support::{Cluster, NODES, free_port, poll_until, run};
 
 const ROLLBACK: &[&str] = &["rollback", "--yes"];
 const RAISE_VERSION: &[&str] = &["upgrade", "--raise", "--yes"];
@@ -125,7 +125,7 @@ fn with_all_nodes_down_rollback_reads_the_version_from_the_disks() {
     assert!(output.contains("rollback is no longer possible"), "{output}");
 }
 
-/// A deployment never installs an older release, so `resume` must not fall back to one.
+/// A deployment never replaces a binary, so `resume` must not fall back to one.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of upgrades"]
 fn resume_finishes_a_rollback_that_reached_only_some_hosts() {
@@ -140,59 +140,49 @@ fn resume_finishes_a_rollback_that_reached_only_some_hosts() {
     ctl.assert_converged(THIS_VERSION);
 }
 
-/// Without `--binary`, `paxos-ctl` installs its own binary on the nodes.
+/// Without `--binary`, `upgrade` installs the controller's own binary. A deployment never does.
 #[test]
 #[ignore = "slow, so .ci/run runs it; see the other tests of upgrades"]
-fn a_newer_controller_installs_its_own_binary_and_can_roll_it_back() {
-    let _permit = permit::ordinary();
-    for commands in [&["upgrade"][..], &["deploy"], &["deploy", "upgrade"]] {
-        let cluster = Cluster::start();
-        let binary = next_release::binary(&cluster);
-        // Copy with `install`. If this process wrote the file, another test's child could inherit
-        // the open descriptor, which would prevent execution.
-        let program = cluster.path("paxos-ctl");
-        run(Command::new("install").args(["-m", "755"]).arg(&binary).arg(&program), b"").expect(0);
-        let newer = Controller::with_program(&cluster, &program);
-
-        // Without `--yes` or a terminal for confirmation, the command only shows its plan.
-        let plan = newer.run(&["plan"]).expect(CHANGES_PENDING).stdout();
-        let unconfirmed = newer.run(&[commands[0]]).expect(USAGE).stdout();
-        let change = format!("changes from {THIS_VERSION} to {NEXT_VERSION}-");
-        for output in [plan, unconfirmed] {
-            assert!(output.contains(&change), "{commands:?}: {output}");
-        }
-        assert!(!newer.keys.join("programs").exists(), "showing a plan stored a binary");
-
-        for command in commands {
-            newer.run(&[command, "--yes"]).expect(0);
-        }
-        let version = |node| cluster.status(node).expect("the node responds")["version"].clone();
-        assert_eq!(NODES.map(version), [NEXT_VERSION; 3], "{commands:?}");
-        // Neither a second rollback nor a deployment undoes the rollback.
-        for args in [ROLLBACK, ROLLBACK, &["deploy", "--yes"]] {
-            newer.run(args).expect(0);
-            Controller::new(&cluster).assert_converged(THIS_VERSION);
-        }
-    }
-}
-
-/// A bad build is deployed to one node, and then a fixed build to all. The rollback must restore
-/// the original binary, not the bad one.
-#[test]
-#[ignore = "slow, so .ci/run runs it; see the other tests of upgrades"]
-fn rollback_skips_the_binary_of_an_abandoned_deployment() {
+fn a_newer_controller_upgrades_only_on_request_and_can_roll_back() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
     let binary = next_release::binary(&cluster);
-    for (build, flags) in [("bad", &["--limit", "node1"][..]), ("fixed", &[])] {
-        let program = cluster.path(&format!("paxos-ctl-{build}"));
-        // Copy the binary and append its new path, so that each build has its own checksum.
-        let script = r#"{ cat "$0"; echo "$1"; } >"$1" && chmod +x "$1""#;
-        run(Command::new("sh").args(["-c", script]).arg(&binary).arg(&program), b"").expect(0);
-        let deploy = [&["deploy", "--yes"], flags].concat();
-        Controller::with_program(&cluster, &program).run(&deploy).expect(0);
+    // Copy with `install`. If this process wrote the file, another test's child could inherit
+    // the open descriptor, which would prevent execution.
+    let program = cluster.path("paxos-ctl");
+    run(Command::new("install").args(["-m", "755"]).arg(&binary).arg(&program), b"").expect(0);
+    let newer = Controller::with_program(&cluster, &program);
+    let mut colleague = Controller::with_program(&cluster, &program);
+    colleague.keys = cluster.path("colleague");
+    run(Command::new("cp").arg("-a").arg(&newer.keys).arg(&colleague.keys), b"").expect(0);
+    let version = |node| cluster.status(node).expect("the node responds")["version"].clone();
+
+    let output = newer.run(&["deploy", "--yes"]).expect(0).output();
+    assert!(output.contains(&format!("release {NEXT_VERSION} is available")), "{output}");
+    assert_eq!(NODES.map(version), [THIS_VERSION; 3]);
+
+    // Without `--yes` or a terminal for confirmation, the command only shows its plan.
+    let output = newer.run(&["upgrade"]).expect(USAGE).stdout();
+    assert!(output.contains(&format!("from {THIS_VERSION} to {NEXT_VERSION}-")), "{output}");
+    assert!(!newer.keys.join("programs").exists(), "showing a plan stored a binary");
+    newer.run(&["upgrade", "--yes"]).expect(0);
+    assert_eq!(NODES.map(version), [NEXT_VERSION; 3]);
+
+    // Neither a second rollback nor a deployment from any copy undoes the rollback.
+    let deploy = &["deploy", "--yes"][..];
+    for (ctl, args) in
+        [(&newer, ROLLBACK), (&newer, ROLLBACK), (&newer, deploy), (&colleague, deploy)]
+    {
+        ctl.run(args).expect(0);
+        Controller::new(&cluster).assert_converged(THIS_VERSION);
     }
-    let ctl = Controller::new(&cluster);
-    ctl.run(ROLLBACK).expect(0);
-    ctl.assert_converged(THIS_VERSION);
+
+    // A new host gets the binary of the other nodes, which only one copy has.
+    let node = format!("    node4: {{paxos_id: 4, paxos_port: {}}}\n", free_port());
+    cluster.edit_inventory(|text| format!("{text}{node}"));
+    let output = colleague.run(deploy).expect(BAD_SETTINGS).output();
+    assert!(output.contains(&format!("most nodes run {THIS_VERSION}")), "{output}");
+    newer.run(deploy).expect(0);
+    newer.update_ssh_config();
+    assert_eq!(version("node4"), THIS_VERSION);
 }

@@ -1,6 +1,7 @@
 //! Tests that `paxos-ctl deploy` adds, removes and replaces nodes to match the inventory, without
 //! losing writes.
 
+use crate::keys::fixtures::{copy_keys_directory, ctl_with_keys};
 use crate::{exit, permit, stable_leader};
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -221,11 +222,17 @@ fn a_node_on_a_copy_of_its_directory_votes_only_after_it_is_replaced() {
 fn later_deployments_keep_the_number_of_voters_that_scale_has_set() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start_with(&NAMES.map(|node| (node, ALL_ROLES)), Quorums::Majority);
+    let copy = cluster.path("copy");
+    copy_keys_directory(&cluster, &copy);
     let scaled = cluster.ctl(&["scale", "3", "--yes", "-o", "json"]).expect(0).json();
     assert_eq!((&scaled["voters"], &scaled["changes"]), (&3.into(), &2.into()), "{scaled}");
     wait_for_acceptors(&cluster, 3);
     let plan = cluster.ctl(&["plan"]).expect(0).stdout();
     assert!(plan.contains("3 of 5 nodes vote"), "{plan}");
+    // A copy of the keys directory that is older than the change keeps it too.
+    let output = ctl_with_keys(&cluster, &copy, &["deploy", "--yes"]).expect(0).stdout();
+    assert!(output.contains("3 of 5 nodes vote"), "{output}");
+    wait_for_acceptors(&cluster, 3);
     cluster.ctl(&["verify", "--passive"]).expect(0);
     // There cannot be more voters than nodes.
     cluster.ctl(&["scale", "6", "--yes"]).expect(exit::BAD_SETTINGS);
@@ -233,4 +240,5 @@ fn later_deployments_keep_the_number_of_voters_that_scale_has_set() {
     wait_for_acceptors(&cluster, 5);
     let plan = cluster.ctl(&["plan"]).expect(0).stdout();
     assert!(!plan.contains("nodes vote"), "{plan}");
+    ctl_with_keys(&cluster, &copy, &["plan"]).expect(0);
 }

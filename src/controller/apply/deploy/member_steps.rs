@@ -4,7 +4,8 @@
 //! ends the deployment, and a later run continues from there. If a new node has failed to join, the
 //! deployment does not remove any existing member.
 
-use super::{Deployer, start};
+use super::{Deployer, merge_failures, start};
+use crate::apply::nodes::exclusive::ClusterLock;
 use crate::apply::nodes::guard::Disruption;
 use crate::apply::nodes::stop::stop_node;
 use crate::apply::rotation::commands::{KeyManager, Signing};
@@ -189,11 +190,14 @@ impl Deployer<'_> {
     }
 }
 
-/// Saves the desired number of voters in the state file.
+/// Saves the desired number of voters in the state file and on the hosts.
 pub fn save_voters(cluster: &Cluster, voters: usize) -> Result<(), Failure> {
     // Keeps another controller from writing the state at the same time.
     let _lock = cluster.open_or_make_keys()?;
     let mut state = cluster.deployed_state()?;
     set_voters(&mut state, &cluster.topology, voters);
-    Ok(state.save(&cluster.keys_dir)?)
+    let _exclusive = ClusterLock::of_installed(cluster, "scale", false)?;
+    state.save(&cluster.keys_dir)?;
+    let errors = cluster.write_voters(state.voters).into_iter().map(Failure::from);
+    merge_failures(errors.collect()).map_or(Ok(()), Err)
 }

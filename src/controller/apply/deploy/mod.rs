@@ -44,7 +44,6 @@ use crate::facts::placement::host_records::record_hosts;
 use crate::facts::sidecar_files::certificates_found;
 use crate::facts::sidecars::Sidecar;
 use crate::facts::state::ClusterState;
-use crate::host::program::Program;
 use crate::host::wait::in_parallel;
 use crate::host::{NodePaths, names};
 use crate::keys::{Issuer, KeyFile};
@@ -56,7 +55,6 @@ use paxos_ssh_core::paxos::members::change::MemberChange;
 use paxos_ssh_interface::transport::pki::{identity, logins};
 use paxos_ssh_interface::wire::error::{Code, Failure, REPORT_DEFECT};
 use rand::RngExt;
-use replaced::{FetchedBinary, changes_any, download_sources};
 use restore::send_backup;
 use revisions::next_revision;
 use std::collections::{BTreeMap, BTreeSet};
@@ -252,6 +250,10 @@ impl<'a> Deployer<'a> {
         if exclusive.is_some() {
             KeyManager::of(self.cluster).record_on_hosts(self.issuer.keys(), on_step)?;
         }
+        // A new host must learn the number of voters. The file is only a fallback on any one host.
+        if let Some(limit) = self.facts.voters_on_hosts.or(self.facts.voter_limit().map(Some)) {
+            self.cluster.write_voters(limit);
+        }
         self.record_sidecars()?;
         self.deploy_sidecars(sidecar_steps, on_step)?;
         Ok(ssh_config)
@@ -307,12 +309,9 @@ impl<'a> Deployer<'a> {
             // `apply` has created the keys by opening them.
             Action::CreateKeys => {}
             Action::SendProgram => {
-                if changes_any(cluster, self.facts, &step.nodes) {
-                    self.keep_replaced_program(on_step)?;
-                }
-                let state = self.state.as_ref();
+                let facts = self.facts;
                 outcomes = in_parallel(&nodes, |node| {
-                    let source = cluster.executable(state, node);
+                    let source = facts.executable(cluster, node);
                     Ok(cluster.host.receive_executable(&NodePaths::of(node), &source)?)
                 });
             }
@@ -387,31 +386,6 @@ impl<'a> Deployer<'a> {
             &Vec::from_iter(delivered),
             on_step,
         )
-    }
-
-    /// Saves a copy of the binary that this deployment is about to replace, so that `rollback` can
-    /// return to it. Unlike `upgrade`, this does not record the new binary as the target of later
-    /// deployments.
-    fn keep_replaced_program(&mut self, on_step: StepCallback<'_>) -> Result<(), Failure> {
-        let cluster = self.cluster;
-        let nodes = download_sources(self.cluster, self.facts);
-        if nodes.is_empty() {
-            return Ok(());
-        }
-        let Some(state) = self.state.as_mut() else { return Ok(()) };
-        let new = Program::of(&cluster.executable(Some(state), nodes[0].0))?;
-        let kept = match FetchedBinary::from_hosts(cluster, nodes)? {
-            Ok(fetched) => fetched.keep(cluster, &new)?,
-            Err(why) => {
-                return on_step(&format!("rollback will not return to the old program: {why}"));
-            }
-        };
-        let Some(previous) = kept else { return Ok(()) };
-        state.previous = Some(previous.clone());
-        state.save(&cluster.keys_dir)?;
-        // Delete the other saved binaries. A failure only wastes disk space.
-        let _ = Program::forget_others(&cluster.keys_dir, &[&previous]);
-        Ok(())
     }
 
     /// Waits for the nodes to serve. Waiting changes nothing, so a signal interrupts it

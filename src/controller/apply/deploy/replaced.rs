@@ -1,4 +1,4 @@
-//! Identifies the binary that a deployment or upgrade replaces, and downloads it from the hosts.
+//! Identifies the binary that an upgrade replaces, and downloads it from the hosts.
 //! The download is saved in the controller's keys directory, so that `rollback` can reinstall it.
 //!
 //! The hosts may have the only copy of the old binary. The first deployment installs the running
@@ -8,10 +8,11 @@
 use crate::desired::NodeSpec;
 use crate::facts::cluster::Cluster;
 use crate::facts::found::{Facts, NodeFacts};
+use crate::facts::programs::{is_managed, is_older};
 use crate::host::found::FileState;
 use crate::host::program::{PROGRAMS, Program};
-use crate::host::wait::in_parallel;
-use crate::host::{Layout, NodePaths, Wanted, release};
+use crate::host::{NodePaths, release};
+use paxos_ssh_interface::wire::build::Build;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -23,7 +24,7 @@ type Node<'a> = (&'a NodeSpec, &'a NodeFacts);
 /// Returns the nodes whose binary is not set by the inventory or by a container image.
 fn managed_nodes<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     let nodes = cluster.topology.nodes.iter();
-    let nodes = nodes.filter(|node| node.binary.is_none() && node.layout != Layout::Image);
+    let nodes = nodes.filter(|node| is_managed(node));
     let found = nodes.filter_map(|node| Some((node, facts.nodes.get(&node.name)?)));
     // Skip nodes without a Paxos log. Any binary on their hosts may be left over from another
     // cluster or from `paxos-ctl check`.
@@ -77,29 +78,26 @@ pub fn kept_programs(facts: &Facts) -> Option<String> {
     ))
 }
 
+/// Returns a note if `paxos-ctl` is newer than the binary that a node keeps.
+pub fn available_upgrade(cluster: &Cluster, facts: &Facts) -> Option<String> {
+    let own = &Build::own().version;
+    let is_outdated = |(_, found): &Node<'_>| {
+        let kept = found.other_binary.as_ref().map(|it| &it.version);
+        let version = kept.or(found.version.as_ref());
+        found.executable == FileState::Same && version.is_some_and(|it| is_older(it, own))
+    };
+    (cluster.binary.is_none() && managed_nodes(cluster, facts).iter().any(is_outdated))
+        .then(|| ctl_hint!("release {own} is available; to install it, run: {}", "upgrade"))
+}
+
 /// Returns the nodes from which to download the binary for a later rollback. The list is empty if
 /// no download is needed.
-///
-/// A rollback binary may already be saved, while some nodes have a third binary that is neither the
-/// saved one nor the one being deployed. The saved binary is then replaced only if at least half of
-/// the nodes have a third binary. On fewer nodes, a third binary probably indicates a damaged file
-/// or an unfinished upgrade.
 pub(super) fn download_sources<'a>(cluster: &'a Cluster, facts: &'a Facts) -> Vec<Node<'a>> {
     // If an upgrade has recorded its target in `state.program`, that binary is already saved.
-    let Some(state) = facts.state.as_ref().filter(|state| state.program.is_none()) else {
-        return Vec::new();
-    };
-    let nodes = changing(cluster, facts);
-    let Some(previous) = &state.previous else { return nodes };
-    let saved_binary = previous.path(&cluster.keys_dir);
-    let wanted = Wanted { executable: Some(&saved_binary), files: &[] };
-    let with_third_binary = in_parallel(&nodes, |node| {
-        let found = cluster.host.find(&NodePaths::of(node.0), &wanted);
-        (!found.is_ok_and(|found| found.executable == FileState::Same)).then_some(*node)
-    });
-    let with_third_binary: Vec<Node<'a>> = with_third_binary.into_iter().flatten().collect();
-    let is_at_least_half = 2 * with_third_binary.len() >= managed_nodes(cluster, facts).len();
-    if is_at_least_half { with_third_binary } else { Vec::new() }
+    match &facts.state {
+        Some(state) if state.program.is_none() => changing(cluster, facts),
+        _ => Vec::new(),
+    }
 }
 
 /// A downloaded binary, in a temporary directory that is deleted on drop.
@@ -127,8 +125,7 @@ impl FetchedBinary {
         cluster: &Cluster,
         mut nodes: Vec<Node<'_>>,
     ) -> Result<Result<FetchedBinary, String>, Failure> {
-        // If this process is killed, the directory is deleted by the next deployment that changes
-        // the binary.
+        // If this process is killed, the directory is deleted by the next upgrade.
         let folder = cluster.keys_dir.join(PROGRAMS).join(format!(".new-{}", std::process::id()));
         DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(|error| {
             let message =

@@ -99,21 +99,10 @@ impl Deployer<'_> {
 
             let has_succeeded = self.faults.len() == faults_before;
             if has_succeeded && matches!(steps[0].of_sidecar(), Some((_, Remove))) {
-                self.forget(sidecar);
+                self.faults.extend(forget(self.cluster, self.issuer.keys(), sidecar).err());
             }
         }
         Ok(())
-    }
-
-    /// Deletes the record of a removed sidecar, and its revoked certificate. While that certificate
-    /// is in the keys directory, the planner refuses to deploy a new sidecar to this host.
-    fn forget(&mut self, sidecar: &Sidecar) {
-        let files = self.issuer.keys().config_files(&sidecar.key_name());
-        for path in [files.certificate, format!("{}.pub", files.key.display()).into()] {
-            // The files are missing if no certificate was ever issued.
-            let _ = std::fs::remove_file(path);
-        }
-        self.faults.extend(sidecar.forget(self.cluster).err());
     }
 
     /// Saves a record of each sidecar in the keys directory, so that the sidecar can still be found
@@ -249,8 +238,23 @@ fn wait_for_login(cluster: &Cluster, sidecar: &Sidecar, keys: &ClusterKeys) -> R
     })
 }
 
+/// Deletes the installation record of a removed sidecar, and its revoked certificate in `people/`.
+/// While that certificate is there, the planner refuses to deploy a new sidecar to this host.
+pub(crate) fn forget(
+    cluster: &Cluster,
+    keys: &ClusterKeys,
+    sidecar: &Sidecar,
+) -> Result<(), Failure> {
+    let files = keys.config_files(&sidecar.key_name());
+    for path in [files.certificate, format!("{}.pub", files.key.display()).into()] {
+        // The files are missing if no certificate was ever issued.
+        let _ = std::fs::remove_file(path);
+    }
+    sidecar.forget(cluster)
+}
+
 /// Stops a sidecar and deletes its files. Returns the paths that were not deleted.
-pub(super) fn remove_from_host(
+pub(crate) fn remove_from_host(
     cluster: &Cluster,
     sidecar: &Sidecar,
     keys: Option<&ClusterKeys>,

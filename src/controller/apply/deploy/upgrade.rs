@@ -2,8 +2,7 @@
 //!
 //! The target binary is first recorded in the state file of `paxos-ctl`. An ordinary deployment
 //! then sends the binary to all hosts and restarts the nodes one by one, the leader last. If
-//! `paxos-ctl` is killed, `resume` or the same command finishes the work. A later deployment also
-//! finishes it, unless that would install an older release.
+//! `paxos-ctl` is killed, `resume` or the same command finishes the work.
 //!
 //! The *cluster version* determines which data formats the nodes may write. It is stored in the log
 //! and raised separately (see [`raise`](super::raise)). A binary that does not support the cluster
@@ -84,7 +83,7 @@ impl ProgramChange {
     }
 
     /// Saves a copy of the target binary and records it in the state file and in `facts`. From then
-    /// on, every deployment installs it. On failure, the cluster is unchanged.
+    /// on, new hosts get it. On failure, the cluster is unchanged.
     pub fn commit(&self, cluster: &Cluster, facts: &mut Facts) -> Result<(), Failure> {
         let program = &self.program;
         let file = &self.binary;
@@ -102,7 +101,7 @@ impl ProgramChange {
         program.store_copy(file, keys_dir)?;
         // Record the binary that is being replaced, for a later rollback. Use the first of these
         // that exists: the previously recorded target, the binary just downloaded from the hosts,
-        // or the binary that an earlier deployment saved.
+        // or the binary that was saved earlier.
         let replaced =
             replaced.map(|fetched| fetched.keep(cluster, program)).transpose()?.flatten();
         state.previous = state.program.take().or(replaced).or(state.previous.take());

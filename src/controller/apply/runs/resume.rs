@@ -96,6 +96,7 @@ fn leftovers(cluster: &Cluster) -> Result<Leftovers, Failure> {
     let mut left = Leftovers::default();
     if let Some(keys) = cluster.open_keys()? {
         left.rotations.extend(keys.rotating()?.map(|(role, _)| format!("the {role} CA")));
+        left.rotations.extend(keys.is_rotating_all().then(|| "all keys".to_owned()));
         for node in cluster.node_names() {
             left.rotations.extend(keys.replaced(&node)?.map(|_| format!("the key of {node}")));
         }
@@ -125,12 +126,8 @@ pub fn describe(run: &Run) -> String {
 /// Returns whether `run` executed a deployment plan. The remaining work of such a run appears as
 /// steps in any new plan.
 fn is_planned(run: &Run) -> bool {
-    use Operation::{Deploy, Restore, Rollback, Scale, Upgrade};
-    let operation = Operation::of(run);
-    matches!(
-        operation,
-        Ok(Deploy(_) | Upgrade { .. } | Rollback { .. } | Restore { .. } | Scale(_))
-    )
+    use Operation::{Deploy, Restore, Scale};
+    matches!(Operation::of(run), Ok(Deploy(_) | Restore { .. } | Scale(_)))
 }
 
 /// Returns the unfinished work of earlier runs, to be reported together with a deployment plan. An

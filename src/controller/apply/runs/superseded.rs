@@ -83,6 +83,11 @@ fn supersedes(
     left: &Leftovers,
 ) -> bool {
     use Operation::{Deploy, Recover, ResumeKeys, Revoke, RotateCa, RotateNode, UndoRotation};
+    // A deployment leaves the hosts' binaries as they are.
+    let changes_binary = |run: &Run| ["upgrade", "rollback"].contains(&run.verb.as_str());
+    if changes_binary(earlier) && !changes_binary(later) {
+        return false;
+    }
     let deploys_all = matches!(later_work, Deploy(options) if options.limit.is_none());
     // A key operation changes the keys directory in its first step, and then delivers the change to
     // the hosts. If `earlier` got past its first step, only the delivery is left. Any later run
@@ -156,6 +161,15 @@ mod tests {
                     assert_eq!(is_left, first != second, "{first:?}, then {second:?} {outcome}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn only_an_upgrade_or_a_rollback_completes_an_upgrade() {
+        let upgrade = ("upgrade", &["0.8.0-ab", "/bin/paxos"][..]);
+        for (later, is_left) in [(("deploy", &[][..]), true), (("rollback", &["0.7.0"]), false)] {
+            let runs = [run(later, "done", 3), run(upgrade, "interrupted", 3)];
+            assert_eq!(!unfinished_runs(&runs, &Leftovers::default()).is_empty(), is_left);
         }
     }
 

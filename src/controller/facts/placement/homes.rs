@@ -359,6 +359,7 @@ pub(crate) fn key_names() -> Vec<String> {
         keys::archive::ARCHIVE,
         keys::SERIAL,
         keys::ca_stages::PAUSED,
+        keys::ca_stages::ROTATING_ALL,
         REMOVED,
         crate::facts::state::UNPACKED_BACKUP,
     ]

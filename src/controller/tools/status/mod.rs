@@ -240,5 +240,7 @@ fn facts(cluster: &Cluster, seen: &Observed) -> Result<Facts, Failure> {
     let version =
         seen.responses.values().flatten().filter_map(|status| status.cluster_version).max();
     let reported = Membership::reported(&seen.responses);
-    Ok(Facts { state, keys, nodes, elsewhere, version, reported, ..Facts::default() })
+    let mut facts = Facts { state, keys, nodes, elsewhere, version, reported, ..Facts::default() };
+    facts.add_voters_if_scaled(cluster);
+    Ok(facts)
 }

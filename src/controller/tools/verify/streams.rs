@@ -459,7 +459,8 @@ fn wanted_members(cluster: &Cluster, client: &NodeClient) -> Result<Membership, 
     let mut facts = Facts { state: cluster.state()?, ..Facts::default() };
     // If `paxos-ctl scale` has limited the number of voters, the choice of voters depends on the
     // current membership, so query the nodes for it.
-    if facts.state.as_ref().is_some_and(|state| state.voters.is_some()) {
+    facts.voters_on_hosts = cluster.voters_on_hosts();
+    if facts.voter_limit().is_some() {
         facts.reported =
             Membership::reported(&client.query_all(&cluster.contacts(), QUERY_TIMEOUT));
     }

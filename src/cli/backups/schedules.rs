@@ -79,7 +79,7 @@ impl Schedule<'_> {
 
 /// Returns the units whose names start with `stem`. If a name occurs in several directories, the
 /// first directory wins.
-fn existing(directories: &[&Path], stem: &str) -> Vec<Unit> {
+pub(crate) fn existing(directories: &[&Path], stem: &str) -> Vec<Unit> {
     let mut units: Vec<Unit> = Vec::new();
     for entry in directories.iter().flat_map(fs::read_dir).flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -90,7 +90,7 @@ fn existing(directories: &[&Path], stem: &str) -> Vec<Unit> {
     units
 }
 
-fn value<'a>(unit: &'a Unit, key: &str) -> Option<&'a str> {
+pub(crate) fn value<'a>(unit: &'a Unit, key: &str) -> Option<&'a str> {
     unit.text.lines().find_map(|line| line.strip_prefix(key))
 }
 

@@ -39,7 +39,7 @@ pub(crate) struct Invocation<'a> {
     pub(crate) revision: Option<u64>,
 }
 
-pub(super) fn deploy(
+pub(crate) fn deploy(
     cluster: &Cluster,
     given: Invocation<'_>,
     options: DeployOptions,

@@ -10,6 +10,7 @@ use super::scale::scale_to;
 use crate::keys::KeysCommand;
 use crate::{exit, output};
 use paxos_ssh_controller::apply::nodes::wait_until_serving;
+use paxos_ssh_controller::apply::rotation::rotate_all::Replacement;
 use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::apply::runs::resume::{
     describe, other_unfinished, remaining, run_to_resume,
@@ -27,12 +28,23 @@ pub(super) fn resume(
     given: Invocation<'_>,
     runs: &[String],
 ) -> Result<Reply, Failure> {
+    // `keys rotate --all` consists of several runs, and finds out by itself which of them are left.
+    let rotate_all = |cluster: &Cluster, wanted| {
+        KeysCommand { cluster, left_out: &[], format: given.format }
+            .continue_rotating_all(given, &wanted)
+    };
+    if let Some(wanted) = Replacement::unfinished(cluster)?.filter(|_| runs.is_empty()) {
+        return rotate_all(cluster, wanted);
+    }
     let run = run_to_resume(cluster, runs)?;
     let remaining = remaining(cluster, &run)?;
     if given.format == Format::Table {
         output::stderr(format!("resuming {}\n", describe(&run)).as_bytes());
     }
     let reply = complete(cluster, given, remaining)?;
+    if let Some(wanted) = Replacement::unfinished(cluster)? {
+        return rotate_all(cluster, wanted);
+    }
     output::warn(&other_unfinished(cluster, &run));
     Ok(reply)
 }

@@ -187,12 +187,22 @@ pub(super) fn issue(
 
     // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
     // expressed in ssh_config syntax, and no certificate should be issued in that case.
-    let private = wanted.public_key.as_deref().and_then(private_half);
+    let kept_key = subject.as_ref().filter(|_| wanted.public_key.is_none());
+    let private = match kept_key {
+        Some(_) => issuer.key_outside(name)?,
+        None => wanted.public_key.as_deref().and_then(private_half),
+    };
     let (ssh_config, edited) =
         issuer.write_ssh_config_of(name, private.as_deref(), &cluster.ssh_targets())?;
     let mut warnings = Vec::from_iter(edited);
     if subject.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys) {
         warnings.push(new_key_note(name));
+    }
+    if let Some(key) = kept_key.filter(|_| private.is_none()) {
+        warnings.push(format!(
+            "{name} keeps the key {}, whose private half is not in this keys directory",
+            fingerprint(key)
+        ));
     }
     let public_key_line = subject.as_ref().map(certify::public_line);
     let issued = match wider {

@@ -1,8 +1,8 @@
 //! `paxos-ctl keys` issues, lists and revokes keys. `paxos-ctl ssh-config` prints an OpenSSH
 //! configuration that uses these keys.
 //!
-//! The modules `issue`, `revoke`, `rotate`, `renew`, `repair` and `diagnose` implement those
-//! subcommands.
+//! The modules `issue`, `revoke`, `rotate`, `rotate_all`, `renew`, `repair` and `diagnose`
+//! implement those subcommands.
 //! `given_key` reads a public key file supplied by the user, and `passphrase` prompts for the
 //! passphrase of a CA.
 
@@ -14,6 +14,7 @@ pub(crate) mod renew;
 mod repair;
 pub(crate) mod revoke;
 pub(crate) mod rotate;
+mod rotate_all;
 
 use super::exit;
 use crate::ctl::audit::resumable;
@@ -28,6 +29,7 @@ use paxos_ssh_controller::apply::nodes::exclusive::ClusterLock;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::Delivered;
 use paxos_ssh_controller::apply::rotation::rotate::Goal;
+use paxos_ssh_controller::apply::rotation::rotate_all::Replacement;
 use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::{Cluster, StepCallback};
 use paxos_ssh_controller::keys::issued::{Issued, IssuedState};
@@ -102,9 +104,12 @@ pub(super) enum KeysVerb {
         /// Writes the units into this directory, such as /etc/systemd/system
         #[arg(long, value_name = "DIR")]
         into: Option<PathBuf>,
+        /// Replaces the existing units even if they renew users that are not listed now
+        #[arg(long)]
+        replace: bool,
     },
-    /// Replaces a CA or the key of a node, or renews all certificates of a kind, while the cluster
-    /// runs
+    /// Replaces a CA, the key of a node or all keys, or renews all certificates of a kind,
+    /// while the cluster runs
     Rotate {
         #[command(flatten)]
         words: InventoryArg,
@@ -120,6 +125,9 @@ pub(super) enum KeysVerb {
         /// Shows the steps and the users who will need new files, and changes nothing
         #[arg(long, conflicts_with_all = ["hosts", "peers", "operators"])]
         dry_run: bool,
+        /// With --all, uses the *.new files in the keys directory as the new root key and CAs
+        #[arg(long, requires = "all")]
+        use_new_keys: bool,
     },
     /// Undoes a CA rotation, provided that every node still trusts the old CA
     Rollback {
@@ -166,7 +174,7 @@ pub(super) enum KeysVerb {
 
 /// The `keys rotate` options that conflict with `--until`. They select rotations that have no
 /// intermediate stage at which `--until` could pause.
-const NOT_STAGED: [&str; 4] = ["node", "hosts", "peers", "operators"];
+const NOT_STAGED: [&str; 5] = ["node", "hosts", "peers", "operators", "all"];
 
 impl KeysVerb {
     pub(super) fn positional(&self) -> &[String] {
@@ -311,7 +319,12 @@ pub(super) fn keys(
             command.revoke(what, reason, None, *take_over, &desired.people)
         }
         KeysVerb::Renew { people, .. } => command.renew(names, people),
-        KeysVerb::Schedule { people, into, .. } => schedule(cluster, people, into.as_deref()),
+        KeysVerb::Schedule { people, into, replace, .. } => {
+            schedule(cluster, people, into.as_deref(), *replace)
+        }
+        KeysVerb::Rotate { what, force, dry_run, use_new_keys, .. } if what.all => {
+            KeysCommand { left_out: force, ..command }.rotate_all(given, *use_new_keys, *dry_run)
+        }
         KeysVerb::Rotate { what, until, force, dry_run: true, .. } => {
             KeysCommand { left_out: force, ..command }.dry_run(what, until.unwrap_or(Goal::Done))
         }
@@ -319,7 +332,12 @@ pub(super) fn keys(
             .rotate_what(what, until.unwrap_or(Goal::Done)),
         KeysVerb::Rollback { force, .. } => KeysCommand { left_out: force, ..command }.roll_back(),
         KeysVerb::Resume { force, take_over, .. } => {
-            KeysCommand { left_out: force, ..command }.resume(Goal::Done, *take_over)
+            let command = KeysCommand { left_out: force, ..command };
+            let reply = command.resume(Goal::Done, *take_over)?;
+            match Replacement::unfinished(cluster)? {
+                Some(wanted) => command.continue_rotating_all(given, &wanted),
+                None => Ok(reply),
+            }
         }
         KeysVerb::Repair { force, .. } => KeysCommand { left_out: force, ..command }.repair(yes),
         KeysVerb::Diagnose { file, from, .. } => diagnose::diagnose(cluster, desired, file, *from),

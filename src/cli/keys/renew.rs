@@ -1,6 +1,7 @@
 //! `paxos-ctl keys renew` and `paxos-ctl keys schedule`: renew certificates now, or every day.
 
-use super::{KeysCommand, delivered_reply, time};
+use super::{KeysCommand, delivered_reply, is_known_user, time};
+use crate::backups::schedules::{existing, value};
 use crate::ctl::reply::Reply;
 use crate::{exit, output};
 use clap::Args;
@@ -169,20 +170,43 @@ fn reply(renewal: &Renewal) -> Reply {
     delivered_reply(text, json, &renewal.delivered)
 }
 
-/// Prints the systemd units for daily renewal, or writes them into `directory`.
+/// Prints the systemd units for daily renewal, or writes them into `directory`. Unless
+/// `replaces` is set, they must renew everything that the existing units renew.
 pub(crate) fn schedule(
     cluster: &Cluster,
     people: &PeopleArgs,
     directory: Option<&Path>,
+    replaces: bool,
 ) -> Result<Reply, Failure> {
-    let keys = cluster.existing_keys()?;
     let wanted = people.request(&[]);
     for name in wanted.people() {
-        if !keys.has_person(name)? {
+        if !is_known_user(cluster, name)? {
             return Err(KeysError::NotIssued(name.to_owned()).into());
         }
     }
-    print_or_install(units_of(cluster, &people.args())?, directory)
+    let units = units_of(cluster, &people.args())?;
+    let dropped = if replaces { Vec::new() } else { dropped_flags(&units[0], directory) };
+    if !dropped.is_empty() {
+        let message = format!("the existing {} renews more; nothing was written", units[0].name);
+        let hint = format!("keep that by adding {}; or add --replace", shell_words::join(dropped));
+        return Err(Failure::usage(message, hint));
+    }
+    print_or_install(units, directory)
+}
+
+/// Returns the flags for users that an existing version of `service` has, and `service` lacks.
+fn dropped_flags(service: &Unit, directory: Option<&Path>) -> Vec<String> {
+    let flags = |unit: &Unit| {
+        let line = value(unit, "ExecStart=").unwrap_or_default();
+        let line = line.replace("%%", "%").replace("$$", "$");
+        let mut words = shell_words::split(&line).unwrap_or_default();
+        words.retain(|word| [PERSON, SECRET, WRITE_TO].iter().any(|flag| word.starts_with(flag)));
+        words
+    };
+    let directories = Vec::from_iter(directory.into_iter().chain([Path::new(UNIT_DIRECTORY)]));
+    let old = existing(&directories, &service.name).into_iter().find(|it| it.name == service.name);
+    let new = flags(service);
+    old.iter().flat_map(flags).filter(|flag| !new.contains(flag)).collect()
 }
 
 /// Prints a service and its timer, or writes them into a directory.

@@ -39,6 +39,9 @@ pub(crate) struct RotationArgs {
     /// Reissues the certificates of people in the keys directory, with the same CA
     #[arg(long)]
     operators: bool,
+    /// Replaces every key, so that a lost copy of the keys directory becomes worthless
+    #[arg(long)]
+    pub(super) all: bool,
 }
 
 fn ca_role() -> impl TypedValueParser<Value = CaRole> {

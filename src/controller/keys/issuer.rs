@@ -11,10 +11,12 @@
 
 use super::ca_stages::new_ca_file;
 use super::files::{
-    append, exists, is_vacant, make_directory, read_optional, read_public, write_text,
+    append, exists, is_vacant, list, make_directory, read_optional, read_public, write_text,
 };
 use super::lock::take_lock;
+use super::openssh::key_outside;
 use super::signers::{AskPassphrase, Signers};
+use super::supplied::has_private_key;
 use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, SshTarget, ignored, own_lines};
 use paxos_ssh_core::paxos::ballot::ClusterId;
 use paxos_ssh_interface::files::file_lock::FileLock;
@@ -215,6 +217,34 @@ impl Issuer {
         let note = own_lines::note(&path, &text);
         own_lines::write(&path, &text)?;
         Ok((path, note))
+    }
+
+    /// Returns the private key that a person's ssh_config names, unless it is in a keys directory.
+    pub fn key_outside(&self, name: &str) -> Result<Option<PathBuf>, KeysError> {
+        let config = read_optional(&self.keys.person_path(name, ".ssh_config"))?;
+        Ok(config.and_then(|text| key_outside(&text, name)))
+    }
+
+    /// Rewrites each ssh_config that refers to another directory, because this one is a copy or has
+    /// been moved.
+    pub fn adopt_ssh_configs(&self, targets: &[SshTarget]) -> Result<(), KeysError> {
+        let files = self.keys.config_files(OPERATOR);
+        let Some(text) = read_optional(&files.config)? else { return Ok(()) };
+        if self.keys.is_named_in(&text)? {
+            return Ok(());
+        }
+        for path in list(&self.keys.directory.join("people"))? {
+            let name = path.file_name().and_then(|name| name.to_str());
+            let Some(name) = name.and_then(|name| name.strip_suffix(".ssh_config")) else {
+                continue;
+            };
+            if identity::is_person_name(name) && !has_private_key(&path) {
+                let key = self.key_outside(name)?;
+                self.write_ssh_config_of(name, key.as_deref(), targets)?;
+            }
+        }
+        // This file comes last, because it shows whether the others are done.
+        self.write_ssh_config(targets).map(drop)
     }
 
     /// Writes the operator's ssh_config to the keys directory and returns its absolute path.

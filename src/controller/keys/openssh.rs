@@ -128,6 +128,11 @@ impl ClusterKeys {
         self.config_text(targets, &format!("as {person}"), &identity, files)
     }
 
+    /// Returns whether an ssh_config refers to this keys directory.
+    pub(super) fn is_named_in(&self, config: &str) -> Result<bool, KeysError> {
+        Ok(config.contains(&config_path(&self.directory.join(KNOWN_HOSTS))?))
+    }
+
     /// Returns a note for the plan if a deployment would overwrite an edit to the operator's
     /// ssh_config.
     pub fn note_on_edited_config(&self, targets: &[SshTarget]) -> Option<String> {
@@ -174,6 +179,14 @@ impl ClusterKeys {
         }
         Ok(text)
     }
+}
+
+/// Returns the private key that the generated ssh_config of `person` names, unless that key is in a
+/// keys directory.
+pub(super) fn key_outside(config: &str, person: &str) -> Option<PathBuf> {
+    let value = config.lines().rev().find_map(|line| line.strip_prefix("  IdentityFile "))?;
+    let path = PathBuf::from(shell_words::split(value).ok()?.pop()?.replace("%%", "%"));
+    (!path.ends_with(Path::new("people").join(person))).then_some(path)
 }
 
 fn config_path(path: &Path) -> Result<String, KeysError> {

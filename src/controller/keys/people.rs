@@ -131,7 +131,10 @@ impl ClusterKeys {
     /// the newest certificate. That certificate must be valid, and this copy must have handed out
     /// one for the same key with at least its permissions. Anything else in the record may have
     /// been signed with a stolen CA key.
-    fn valid_people(&self, now: SystemTime) -> Result<Vec<(String, Certificate)>, KeysError> {
+    pub(crate) fn valid_people(
+        &self,
+        now: SystemTime,
+    ) -> Result<Vec<(String, Certificate)>, KeysError> {
         let mut valid = Vec::new();
         for path in list(&self.directory.join("people"))? {
             let name = path.file_name().and_then(|name| name.to_str());
@@ -205,9 +208,9 @@ impl ClusterKeys {
     /// Returns whether a person's next certificate needs a new key pair, because the key that this
     /// directory generated is revoked.
     ///
-    /// The key also counts as revoked if all its certificates were revoked by name. That revocation may
-    /// have been signed in another copy of the keys directory, which did not know the key and so
-    /// could not revoke it. This rule does not apply to a key in `plain_keys`, which logs in
+    /// The key also counts as revoked if all its certificates were revoked by name. That revocation
+    /// may have been signed in another copy of the keys directory, which did not know the key and
+    /// so could not revoke it. This rule does not apply to a key in `plain_keys`, which logs in
     /// without a certificate.
     pub fn must_replace_key(&self, name: &str, plain_keys: &[ListedKey]) -> bool {
         let Some(key) = self.generated_key(name) else { return false };
@@ -375,6 +378,9 @@ impl Issuer {
     pub(crate) fn recertify_people(&self, now: SystemTime) -> Result<Vec<String>, KeysError> {
         let is_current = |it: &Certificate| self.keys.is_from_current_ca(CaRole::Operator, it);
         let mut names = Vec::new();
+        if self.keys.is_rotating_all() {
+            return Ok(names);
+        }
         for (name, newest) in self.keys.valid_people(now)? {
             if !is_current(&newest) {
                 self.sign_again(&name, &newest, same_dates(&newest, now))?;

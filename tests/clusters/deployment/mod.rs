@@ -1,7 +1,7 @@
 //! Tests deployments: interrupted and concurrent runs of `paxos-ctl`, upgrades and rollbacks,
 //! reloaded settings, and the environments in which nodes run.
 
-mod controller;
+pub mod controller;
 mod host_locks;
 mod killed;
 pub mod next_release;

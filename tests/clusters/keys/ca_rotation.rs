@@ -95,8 +95,13 @@ fn a_rotation_can_be_undone_until_the_old_ca_is_dropped() {
         assert!(busy.output().contains("keys rollback"), "{}", busy.output());
         // Certificates of both CAs are accepted.
         login_with(&cluster, "people/operator", "people/alice").expect(0);
-        let rolled_back = cluster.keys(&["rollback", "-o", "json"]).expect(0).json();
-        assert_eq!(rolled_back["stage"], "settled");
+        let mut rolled_back = cluster.keys(&["rollback", "-o", "json"]);
+        if until == "switched" {
+            // The rollback pauses, because alice may be using her certificate from the new CA.
+            assert_eq!(rolled_back.expect(exit::CHANGES_PENDING).json()["holders"][0], "alice");
+            rolled_back = cluster.keys(&["resume", "-o", "json"]);
+        }
+        assert_eq!(rolled_back.expect(0).json()["stage"], "settled");
         let now = fs::read_to_string(keys.join("operator-authority.pub")).unwrap();
         assert_eq!(now, old_ca, "after {until}");
         assert!(!keys.join("operator-authority.new").exists());

@@ -109,15 +109,17 @@ fn even_an_outdated_keys_directory_gives_a_revoked_user_a_new_private_key() {
     let leaked = key();
     sh(&cluster, "cp -a keys outdated").expect(0);
     cluster.keys(&["revoke", "app"]).expect(0);
-    // The first round uses the current keys directory, and then swaps in the outdated copy. The
-    // second round uses that copy, and then checks that the new key works.
-    for next_step in
-        ["rm -r keys && mv outdated keys", "paxos -F keys/people/app.ssh_config put k v"]
-    {
-        let output = issue();
-        assert!(output.contains("app gets a new private key") && key() != leaked, "{output}");
-        sh(&cluster, next_step).expect(0);
-    }
+    sh(&cluster, "mv keys current && mv outdated keys").expect(0);
+    let output = issue();
+    assert!(output.contains("app gets a new private key") && key() != leaked, "{output}");
+    sh(&cluster, "paxos -F keys/people/app.ssh_config put k v").expect(0);
+
+    // The other copy has only the leaked key. It certifies the new one, and says so.
+    sh(&cluster, "mv keys outdated && mv current keys").expect(0);
+    let output = issue();
+    assert!(output.contains("whose private half is not in this keys directory"), "{output}");
+    let public = |keys: &str| format!("$(cut -d' ' -f2 {keys}/people/app.pub)");
+    sh(&cluster, &format!("test {} = {}", public("keys"), public("outdated"))).expect(0);
 }
 
 #[test]

@@ -4,12 +4,13 @@
 use super::fixtures::copy_keys_directory;
 use super::names::{ctl, put, read};
 use crate::coordination::{one_node, sh};
+use crate::deployment::controller::Controller;
 use crate::sidecar::deployed::fixture::{APP, deploy_cluster, paxos_via, set_sidecars};
 use crate::{exit, permit};
 use paxos_ssh_interface::transport::pki::certify::Certificate;
 use serde_json::{Value, json};
 use std::fs;
-use support::{Cluster, free_port};
+use support::{COMMAND_TIMEOUT, Cluster, free_port, poll_within};
 
 fn copy(cluster: &Cluster, name: &str) {
     copy_keys_directory(cluster, &cluster.path(name));
@@ -195,7 +196,8 @@ fn a_rotation_and_its_rollback_pause_for_the_user_of_another_copy() {
     assert_eq!(renew("job"), exit::BAD_SETTINGS);
     assert_eq!(renew("keys"), 0);
     let from_new_ca = certificate(&cluster, "app");
-    assert_eq!((renew("job"), certificate(&cluster, "app")), (0, from_new_ca));
+    assert_eq!(renew("job"), exit::BAD_SETTINGS);
+    assert!(certificate(&cluster, "app") == from_new_ca);
 
     // Repeating the rollback does not continue it.
     pauses("keys rollback");
@@ -245,4 +247,69 @@ fn the_commands_that_a_repair_prints_work_from_an_old_backup() {
         ctl(&cluster, "backup", &format!("keys renew --write-to {name}=@{name}")).expect(0);
         assert_eq!(put(&cluster, name, "k"), 0);
     }
+}
+
+#[test]
+fn a_copied_ssh_config_comes_to_name_the_files_of_the_copy() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    ctl(&cluster, "keys", "keys issue app --role write").expect(0);
+    copy(&cluster, "other");
+    ctl(&cluster, "other", "keys renew").expect(0);
+    fs::rename(cluster.path("keys"), cluster.path("moved")).unwrap();
+    let login = |config: &str| sh(&cluster, &format!("ssh -F other/{config} node1 paxos version"));
+    login("ssh_config").expect(0);
+    login("people/app.ssh_config").expect(0);
+}
+
+#[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
+fn replacing_all_keys_can_be_resumed_and_certifies_no_user_unasked() {
+    let _permit = permit::ordinary();
+    let cluster = deploy_cluster(&[APP]);
+    let issue = "keys issue shop --role write --write-to @shop";
+    ctl(&cluster, "keys", &format!("{issue} --valid 90d --source-address 127.0.0.0/8")).expect(0);
+    let before = certificate(&cluster, "shop");
+    copy(&cluster, "lost");
+    ctl(&cluster, "lost", "keys issue hidden --role admin --write-to @hidden").expect(0);
+
+    // The lost copy may have a key that is waiting to become a CA.
+    sh(&cluster, "ssh-keygen -qt ed25519 -N '' -f keys/root.new").expect(0);
+    ctl(&cluster, "keys", "keys rotate --all --yes").expect(exit::BAD_SETTINGS);
+    sh(&cluster, "rm keys/root.new keys/root.new.pub").expect(0);
+    let plan = ctl(&cluster, "keys", "keys rotate --all --dry-run -o json");
+    assert_eq!(plan.expect(exit::CHANGES_PENDING).json()["holders"], json!(["hidden", "shop"]));
+    ctl(&cluster, "keys", "keys rotate --all").expect(exit::USAGE);
+    assert_eq!(read(&cluster, "keys/bundle"), read(&cluster, "lost/bundle"));
+
+    // Interrupt the command in several of the rotations that it consists of.
+    let controller = Controller::new(&cluster);
+    for _ in 0..4 {
+        let runs = controller.journals().len() + 3;
+        let _killed = controller.spawn(&["keys", "rotate", "--all", "--yes"]);
+        poll_within(COMMAND_TIMEOUT, "the command has advanced", || {
+            (controller.journals().len() >= runs).then_some(())
+        });
+    }
+    assert!(cluster.path("keys/rotating-all").exists());
+    let output = ctl(&cluster, "keys", "keys resume").expect(0).output();
+    assert!(output.contains("all keys are replaced"), "{output}");
+
+    assert_eq!(users(&list(&cluster, "keys")), ["operator", "sidecar@app"]);
+    ctl(&cluster, "keys", "plan").expect(0);
+    paxos_via(&cluster, "app", "put /app/k v").expect(0);
+    let bundle = read(&cluster, "keys/bundle");
+    let old = "lost/root.pub lost/*-authority.pub lost/nodes/*/node_key.pub \
+        lost/people/operator.pub lost/people/shop.pub lost/people/sidecar@app.pub";
+    let keys = sh(&cluster, &format!("for key in {old}; do ssh-keygen -lf $key; done"));
+    for key in keys.expect(0).stdout().lines() {
+        assert!(bundle.contains(&format!("key {}", key.split(' ').nth(1).unwrap())), "{key}");
+    }
+
+    // The application gets a new key, and keeps its restriction.
+    ctl(&cluster, "keys", issue).expect(0);
+    let after = certificate(&cluster, "shop");
+    assert_ne!(after.public_key(), before.public_key());
+    assert_eq!(after.critical_options(), before.critical_options());
+    assert_eq!(put(&cluster, "shop", "k"), 0);
 }

@@ -14,8 +14,7 @@ use std::path::Path;
 use std::process::Command;
 use support::{CLUSTER, Cluster, NODES, paxos_ctl, poll_until, run};
 
-/// Two operators each have a copy of the keys directory, and neither knows what the other has
-/// issued.
+/// Two operators each have a copy of the keys directory, and issue certificates with it.
 #[test]
 fn a_revocation_covers_the_right_certificates_of_two_keys_directories() {
     let _permit = permit::ordinary();
@@ -35,21 +34,22 @@ fn a_revocation_covers_the_right_certificates_of_two_keys_directories() {
     // The copy learns of the revocation from the nodes, so its next certificate for alice is valid.
     issue(&copy, "alice", "read").expect(0);
     assert!(is_accepted(&cluster, "keys-copy", "alice"));
-    // The original does not know carol, so it requires the explicit form `person:carol`.
-    let message = cluster.keys(&["revoke", "carol"]).expect(exit::REJECTED).output();
-    assert!(message.contains("revoke person:carol"), "{message}");
-    cluster.keys(&["revoke", "person:carol"]).expect(0);
+    // The original learns of carol from the hosts. An unknown name requires the explicit form.
+    let message = cluster.keys(&["revoke", "carl"]).expect(exit::REJECTED).output();
+    assert!(message.contains("revoke person:carl"), "{message}");
+    cluster.keys(&["revoke", "person:carl"]).expect(0);
+    cluster.keys(&["revoke", "carol"]).expect(0);
     assert!(!is_accepted(&cluster, "keys-copy", "carol"));
 
-    // A certificate can be revoked on its own, by its key ID.
-    let older = issue(&keys, "alice", "write").expect(0).json();
+    // A certificate can be revoked on its own, by its key ID, from any copy.
+    let older = issue(&copy, "alice", "write").expect(0).json();
     let key_id = older["key_id"].as_str().unwrap();
-    issue(&keys, "alice", "write").expect(0);
+    issue(&copy, "alice", "write").expect(0);
     let before = epochs(&cluster);
     cluster.keys(&["revoke", &key_id.replace("alice", "alise")]).expect(exit::REJECTED);
     assert_eq!(epochs(&cluster), before);
     cluster.keys(&["revoke", key_id]).expect(0);
-    assert!(is_accepted(&cluster, "keys", "alice"));
+    assert!(is_accepted(&cluster, "keys-copy", "alice"));
 }
 
 /// A copy of the keys directory revokes alice without reaching any node, and then issues her a

@@ -22,6 +22,24 @@ const SETUP: [&str; 10] = [
     "for n in 1 2 3; do cp home/.local/state/paxos/my/node$n/keys/node_key old/nodes/node$n/; done",
 ];
 
+/// The procedure from the manual of release 0.7.0, which has no `keys rotate --all`.
+const SEPARATE_ROTATIONS: [&str; 14] = [
+    "paxos-ctl keys revoke carol",
+    "paxos-ctl keys rotate --ca root",
+    "paxos-ctl keys rotate --ca peer",
+    "paxos-ctl keys rotate --ca host --until learned",
+    "paxos-ctl keys renew --write-to alice=alice-files --files-in '~/paxos'",
+    "paxos-ctl keys renew --write-to shop=shop",
+    "paxos-ctl keys resume",
+    "paxos-ctl keys rotate --ca operator --until switched",
+    "paxos-ctl keys revoke operator",
+    "paxos-ctl keys revoke shop",
+    "paxos-ctl keys issue shop --role write:shop/ --valid 90d --write-to shop",
+    "paxos-ctl keys renew --write-to alice=alice-files",
+    "paxos-ctl keys resume",
+    "for node in node1 node2 node3; do paxos-ctl keys rotate --node $node; done",
+];
+
 /// Returns a command that logs in to node1 with exactly this key and certificate.
 fn login(key: &str, certificate: &str) -> String {
     format!(
@@ -39,6 +57,22 @@ fn expect(shell: &mut Shell, command: &str, expected: i32) -> String {
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
 fn the_copy_of_a_colleague_who_has_left_is_worthless() {
+    let manual = std::fs::read_to_string(MANUAL).unwrap();
+    let (_, section) = manual.split_once("### When a colleague leaves\n").unwrap();
+    let steps = transcript::steps(section.split("\n#").next().unwrap());
+    let confirmed = |command: &str| command.replace(" --all", " --all --yes");
+    let commands = Vec::from_iter(steps.iter().map(|step| confirmed(step.command)));
+    assert!(commands.len() > 3, "the commands were not found");
+    assert_makes_the_copy_worthless(commands.iter().map(String::as_str));
+}
+
+#[test]
+#[ignore = "long, so .ci/run runs it; see the other tests of rotation"]
+fn separate_rotations_also_make_a_copy_worthless() {
+    assert_makes_the_copy_worthless(SEPARATE_ROTATIONS);
+}
+
+fn assert_makes_the_copy_worthless<'a>(procedure: impl IntoIterator<Item = &'a str>) {
     let _permit = permit::ordinary();
     let shell = &mut Shell::open();
     for command in SETUP {
@@ -51,12 +85,8 @@ fn the_copy_of_a_colleague_who_has_left_is_worthless() {
         expect(shell, &old_login(name), 0);
     }
 
-    let manual = std::fs::read_to_string(MANUAL).unwrap();
-    let (_, section) = manual.split_once("### When a colleague leaves\n").unwrap();
-    let steps = transcript::steps(section.split("\n#").next().unwrap());
-    assert!(steps.len() > 5, "the commands were not found");
-    for step in steps {
-        expect(shell, step.command, 0);
+    for command in procedure {
+        expect(shell, command, 0);
     }
     expect(shell, "paxos -F shop/ssh_config put shop/k v", 0);
     expect(shell, &login("alice", "keys/my/people/alice-cert.pub"), 0);

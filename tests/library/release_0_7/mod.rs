@@ -45,7 +45,10 @@ fn a_keys_directory_has_every_certificate_and_revocation() {
         let permissions = it.permissions.map(|permissions| permissions.to_string());
         json!([it.key_id, it.key, it.person, permissions, it.revoked_by, it.reason])
     });
-    assert_eq!(Vec::from_iter(found), Vec::from_iter(expected));
+    let [mut found, mut expected] = [Vec::from_iter(found), Vec::from_iter(expected)];
+    found.sort_by_key(Value::to_string);
+    expected.sort_by_key(Value::to_string);
+    assert_eq!(found, expected);
 }
 
 #[test]

@@ -120,6 +120,26 @@ fn schedule_prints_or_installs_systemd_units() {
     workspace.keys(&["schedule", "--into", "/nowhere"]).expect(1);
 }
 
+#[test]
+fn a_second_schedule_keeps_the_users_of_the_first_unless_it_replaces_them() {
+    let workspace = Workspace::new();
+    let folder = workspace.folder.path().display().to_string();
+    let schedule =
+        |flags: &[&str]| workspace.keys(&[&["schedule", "--into", &folder], flags].concat());
+    let service = || fs::read_to_string(workspace.path("paxos-renew-c.service")).unwrap();
+    for name in ["app", "shop"] {
+        workspace.keys(&["issue", name, "--role", "write"]).expect(0);
+    }
+    schedule(&["--write-to", "app=/srv/100% $app"]).expect(0);
+    let first = service();
+    let output = schedule(&["--person", "shop"]).expect(64).output();
+    assert!(output.contains("'--write-to=app=/srv/100% $app'"), "{output}");
+    assert_eq!(service(), first);
+    schedule(&["--person", "shop", "--write-to=app=/srv/100% $app"]).expect(0);
+    schedule(&["--person", "shop", "--replace"]).expect(0);
+    assert!(!service().contains("app="), "{}", service());
+}
+
 /// Gives every node certificates that expire at `expiry`, on its host and in the keys directory.
 fn certify_until(cluster: &Cluster, expiry: SystemTime) {
     let keys = cluster.path("keys");

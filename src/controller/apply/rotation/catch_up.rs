@@ -79,6 +79,8 @@ impl KeyManager<'_> {
             for node in &self.cluster.topology.nodes {
                 issuer.learn_node_key(&node.name, node.id)?;
             }
+            // An ssh_config that cannot be written must not hold up a revocation.
+            let _ = issuer.adopt_ssh_configs(&self.cluster.ssh_targets());
             let bundles = hosts.iter().filter_map(|(_, found)| {
                 let genuine = bundles_in(found).into_iter().filter_map(|it| keys.verify(it));
                 genuine.max_by_key(|bundle| bundle.epoch)

@@ -35,7 +35,9 @@ impl<'a> KeyManager<'a> {
     /// nor a member.
     pub fn leaving_out(self, left_out: &'a [String]) -> Result<KeyManager<'a>, Failure> {
         for name in left_out.iter().filter(|name| self.cluster.topology.node(name).is_none()) {
-            if self.cluster.unlisted_members()?.iter().all(|(member, _)| member != name) {
+            if self.cluster.topology.sidecars.iter().all(|sidecar| sidecar.name != *name)
+                && self.cluster.unlisted_members()?.iter().all(|(member, _)| member != name)
+            {
                 return Err(self.cluster.unknown_node(name));
             }
         }

@@ -38,6 +38,10 @@ impl Holders {
         self.certified.iter().chain(&self.uncertified).chain(&self.sidecars).collect()
     }
 
+    pub fn without_certificate(self) -> Holders {
+        Holders { certified: BTreeSet::new(), ..self }
+    }
+
     /// Returns indented lines that list the holders, and say what to send them.
     pub fn describe(&self, cluster: &Cluster) -> String {
         let mut lines = Vec::new();

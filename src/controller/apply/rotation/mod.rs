@@ -1,7 +1,7 @@
 //! Renews, rotates and revokes the credentials of a running cluster.
 //!
 //! The commands are implemented in `revoke`, [`renewal`], [`rotate`] (for CAs), [`rotate_node`]
-//! (for node keys), `resume` and `repair`. The other modules support them:
+//! (for node keys), [`rotate_all`], `resume` and `repair`. The other modules support them:
 //!
 //! * [`schedule`] lets systemd run the renewal periodically.
 //! * [`commands`] loads the CA keys that a command needs.
@@ -33,6 +33,7 @@ pub mod repair;
 mod resume;
 pub(crate) mod revoke;
 pub mod rotate;
+pub mod rotate_all;
 pub mod rotate_node;
 pub mod schedule;
 pub mod sidecars;

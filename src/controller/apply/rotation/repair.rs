@@ -368,7 +368,7 @@ mod tests {
                 let created = repair(&fixture).unwrap().trust.created;
                 assert_eq!(created.is_empty(), has_cas && !has_missed(role));
                 assert_repaired(&fixture, &before);
-                assert_eq!(is_trusted(&fixture, "alice"), !has_missed(CaRole::Operator));
+                assert!(is_trusted(&fixture, "alice"));
             }
         }
     }

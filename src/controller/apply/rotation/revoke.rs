@@ -14,8 +14,9 @@ use paxos_ssh_interface::transport::pki::identity::is_person_name;
 use paxos_ssh_interface::wire::error::Failure;
 use std::time::{Duration, SystemTime};
 
-/// Converts `error` to a `Failure`. If the record lacks the name to revoke, another copy of the keys
-/// directory may have issued it offline. The hint then also explains how to revoke such a name.
+/// Converts `error` to a `Failure`. If the record lacks the name to revoke, another copy of the
+/// keys directory may have issued it offline. The hint then also explains how to revoke such a
+/// name.
 fn refusal(error: KeysError, target: &Target) -> Failure {
     let advice = match (&error, target) {
         (KeysError::NotIssued(_), Target::Name(name)) if is_person_name(name) => ctl_hint!(

@@ -209,6 +209,7 @@ impl KeyManager<'_> {
                 && [Phase::Settled, Phase::Learning, pause_phase].contains(&phase)
                 && ![Goal::Learned, Goal::Undone].contains(&goal)
                 && !(is_resumed && keys.has_paused(role)?)
+                && !keys.is_rotating_all()
                 && !self.holders(keys, role)?.is_empty()
             {
                 goal = pause_goal;
@@ -328,6 +329,7 @@ impl KeyManager<'_> {
         has_paused: bool,
         on_step: StepCallback<'_>,
     ) -> Result<Rotated, Failure> {
+        let may_pause = !has_paused && !issuer.keys().is_rotating_all();
         let mut people = Vec::new();
         let mut delivered = Vec::new();
         let mut holders = Holders::default();
@@ -362,7 +364,7 @@ impl KeyManager<'_> {
                         certified.must_be_complete()?;
                         // A sidecar that is missed here is tried again at the end of the command.
                         let sidecars = self.update_sidecars(issuer, Renewing::Nothing, on_step)?;
-                        if is_last_safe_stage(role, phase, goal) && !has_paused {
+                        if is_last_safe_stage(role, phase, goal) && may_pause {
                             holders = self.announce_holders(issuer, role, sidecars)?;
                         }
                         // Pause by skipping the steps that start the next stage.

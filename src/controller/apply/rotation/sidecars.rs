@@ -59,7 +59,7 @@ pub fn are_deployed(cluster: &Cluster) -> bool {
 }
 
 /// Returns a sidecar's newest certificate, unless it is revoked.
-fn unrevoked(keys: &ClusterKeys, sidecar: &Sidecar) -> Option<Certificate> {
+pub(super) fn unrevoked(keys: &ClusterKeys, sidecar: &Sidecar) -> Option<Certificate> {
     keys.last_certificate(&sidecar.key_name()).filter(|it| !is_revoked(keys, it))
 }
 

@@ -41,7 +41,7 @@ class Application:
     name: str
     certificate: Certificate | None = None  # the one in its folder
     # Whether a rotation must stop until the application has its new files. That is impossible if
-    # the rotating copy of the keys directory has no record of it, or if a CA's key is lost.
+    # its certificate is not recorded on the hosts, or if a CA's key is lost.
     is_protected: bool = False
 
     @property

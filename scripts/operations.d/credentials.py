@@ -59,6 +59,13 @@ class CertificateFields(NamedTuple):
     permissions: str
     expires: int  # in seconds since 1970
     signer: str  # the fingerprint of the CA
+    lifetime: int  # in seconds
+    is_restricted: bool  # whether it has an option such as source-address
+    stamp: bytes  # identifies the last revocation of the name before this certificate, if any
+
+    def terms(self) -> tuple[bytes, str, bool, bytes]:
+        """Returns what a renewal must not change."""
+        return self.key, self.permissions, self.is_restricted, self.stamp
 
 
 def read_string(stream: io.BytesIO) -> bytes:
@@ -74,10 +81,12 @@ def parse_certificate(text: str) -> CertificateFields:
     serial, _certificate_type = struct.unpack(">QI", stream.read(12))
     _key_id = read_string(stream)
     principals = io.BytesIO(read_string(stream))
-    _valid_after, expires = struct.unpack(">QQ", stream.read(16))
-    _options, _extensions, _reserved, ca_key = (read_string(stream) for _ in range(4))
+    valid_after, expires = struct.unpack(">QQ", stream.read(16))
+    options, extensions, _reserved, ca_key = (read_string(stream) for _ in range(4))
     # Each permission is a principal of the form right:CLUSTER:PERMISSION.
     names = [name.decode() for name in iter(lambda: read_string(principals), b"")]
     permissions = ",".join(name.split(":", 2)[2] for name in names if name.startswith("right:"))
     signer = fingerprint_of(f"ssh-ed25519 {base64.b64encode(ca_key).decode()}")
-    return CertificateFields(key, serial, permissions, expires, signer)
+    stamp = re.search(rb"revocation-epoch@paxos.{8}([\d-]+)", extensions, re.S)
+    return CertificateFields(key, serial, permissions, expires, signer, expires - valid_after,
+                             bool(options), stamp[1] if stamp else b"")

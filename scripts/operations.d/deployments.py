@@ -37,10 +37,12 @@ class Deploy(Operation):
         return set() if WITHOUT_REMOVE in self.command.arguments else self.unlisted_members()
 
     def needs_root_key(self) -> bool:
-        """Reducing a sidecar's permissions revokes its certificates."""
-        for host, wanted in self.command.inventory.section("sidecar").items():
+        """Removing a sidecar, or reducing its permissions, revokes its certificates."""
+        for host in SIDECARS:
+            wanted = self.command.inventory.section("sidecar").get(host, ABSENT)
             earlier = {certificate.permissions
-                       for certificate in self.world.certificates_of(f"sidecar@{host}")}
+                       for certificate in self.world.certificates_of(f"sidecar@{host}")
+                       if certificate.unrevoked != NO}
             earlier |= self.model.possible((host, f"sidecar {host}"))
             if any(narrows(permissions, wanted) for permissions in earlier):
                 return True
@@ -69,6 +71,9 @@ class Deploy(Operation):
     def ran_partly(self, output: Output) -> None:
         self.model.apply_partly(self.goal, output.hosts())
         self.revoke_sidecar_certificates(MAYBE)
+        # A copy that lacks a removed sidecar's login revokes it, and leaves it installed.
+        self.world.revoked_sidecars |= {host for host in output.hosts() & set(SIDECARS)
+                                        if host not in self.hosts and sidecar_has_key(host)}
 
     def succeeded(self, output: Output) -> None:
         world, plan = self.world, Plan.of(output.result())
@@ -86,11 +91,6 @@ class Deploy(Operation):
         world.revoked_sidecars -= {host for host in SIDECARS
                                    if host not in self.hosts and not sidecar_has_key(host)}
         self.model.serving -= world.revoked_sidecars
-        # If a sidecar has left the inventory but is still running, the command must warn of that.
-        for host in self.model.serving.intersection(SIDECARS) - self.hosts:
-            is_running = self.model.granted(host, f"sidecar {host}").must
-            if is_running and not output.advises(f"keys revoke person:sidecar@{host}"):
-                world.report("plan", f"no warning says that sidecar {host} keeps its access")
         # A deployment that lacks the root key prints the command that revokes what it has removed.
         can_revoke = world.has_root_key(self.keys) and not self.command.lacks_root_key
         is_postponed = not can_revoke and output.advises("keys revoke")

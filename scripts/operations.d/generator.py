@@ -11,10 +11,11 @@ import random
 from dataclasses import replace
 from typing import Iterator
 
-from sequence import (ACCOUNTS, ALL_NAMES, APPLICATIONS, CERTIFIED_PEOPLE, COMPANY_CAS, ETCD_USERS,
-                      EXPIRING_SECONDS, FIRST_NODE, JOB, LOCAL, NODES_MAX, OPERATORS, PLAIN_PEOPLE,
-                      PRINCIPALS, REMOTE, REMOTE_NODES, SECRET_APPLICATION, SIDECARS, SYSTEM,
-                      WITHOUT_REMOVE, Command, Inventory, Sequence, Step)
+from sequence import (ACCOUNTS, ALL_NAMES, APPLICATIONS, AS_BEFORE, CERTIFIED_PEOPLE, COMPANY_CAS,
+                      ETCD_USERS, EXPIRING_SECONDS, FIRST_NODE, JOB, LOCAL, NODES_MAX, OPERATORS,
+                      PLAIN_PEOPLE, PRINCIPALS, REMOTE, REMOTE_NODES, RESTRICTED,
+                      SECRET_APPLICATION, SIDECARS, SYSTEM, WITHOUT_REMOVE, Command, Inventory,
+                      Sequence, Step)
 
 # Episodes are added to a sequence until the total cost of its commands reaches BUDGET. The cost
 # approximates CPU time, and is 1 for the verbs that COSTS does not list.
@@ -34,7 +35,8 @@ EPISODE_WEIGHTS = {"disturbed_command": 14, "outage": 9, "split_root_rotation": 
                    "revoked_node": 1, "revoked_sidecar": 0.7, "new_sidecar": 1, "new_member": 3.5,
                    "upgrade": 2.5, "narrowing": 2.5, "plain_key": 1, "application": 2.5,
                    "renewal_job": 2, "expiry": 1.5, "lost_copy": 2, "restore": 1.7,
-                   "second_cluster": 0.4}
+                   "second_cluster": 0.4, "removed_sidecar": 1.5, "restriction": 1.5,
+                   "undone_rotation": 1.5}
 REMOTE_EPISODES = ("outage", "split_root_rotation")
 # Uploads make an upgrade of three remote hosts expensive, so its weight is multiplied by this.
 REMOTE_UPGRADE_FACTOR = 0.15
@@ -122,7 +124,7 @@ class Generator:
         choose = self.random.choice
         if verb == "issue":
             self.issued.append(choose(CERTIFIED_PEOPLE))
-            return self.issued[-1], choose(PERMISSIONS), choose((NOT_DUE, DUE))
+            return self.issued[-1], choose(PERMISSIONS), choose((NOT_DUE, DUE, AS_BEFORE))
         if verb == "revoke":
             if self.chance(0.15):
                 return "key", choose(PLAIN_PEOPLE + COMPANY_CAS)
@@ -257,6 +259,28 @@ class Generator:
         yield self.deployment(operator, Inventory(values))
         yield self.step(colleague, "rotate", *self.arguments("rotate"))
 
+    def removed_sidecar(self) -> Iterator[Step]:
+        """One operator installs a sidecar, and the other removes it."""
+        operator, colleague = self.operators()
+        sidecar = "sidecar", "", SIDECARS[-1]
+        values = {key: value for key, value in self.latest.values.items() if key != sidecar}
+        yield self.deployment(operator, Inventory({sidecar: "write", **self.latest.values}))
+        yield self.deployment(colleague, Inventory(values))
+
+    def restriction(self) -> Iterator[Step]:
+        """A name gets a restriction, and an operator then changes only its permissions."""
+        name = self.random.choice(CERTIFIED_PEOPLE + APPLICATIONS[:1])
+        for terms in ("write", RESTRICTED), (self.random.choice(PERMISSIONS), AS_BEFORE):
+            yield self.step(self.random.choice(OPERATORS), "issue", name, *terms)
+
+    def undone_rotation(self) -> Iterator[Step]:
+        """An application takes a certificate from a new CA, and the rotation is rolled back."""
+        operator = self.random.choice(OPERATORS)
+        yield self.step(operator, "issue", APPLICATIONS[0], "write", NOT_DUE)
+        yield self.step(operator, "rotate", "--ca", "operator", "--until", "switched")
+        yield self.step(operator, "renew")
+        yield self.step(operator, "keys rollback")
+
     def new_member(self) -> Iterator[Step]:
         """One operator changes the members. The other continues with an older copy of the keys."""
         operator, colleague = self.operators()
@@ -294,12 +318,13 @@ class Generator:
         yield self.step(self.random.choice(OPERATORS), "revoke", by, name)
 
     def application(self) -> Iterator[Step]:
-        """An application gets its own files, and an operator then replaces a CA that it needs."""
+        """An application gets its own files, and any operator then replaces a CA that it needs."""
         operator = self.random.choice(OPERATORS)
         name = self.random.choice(APPLICATIONS)
         yield self.step(operator, "issue", name, self.random.choice(PERMISSIONS), NOT_DUE)
         if name == SECRET_APPLICATION:
             yield self.step(operator, "renew")
+        operator = self.random.choice(OPERATORS)
         rotation = self.fixed(operator, "rotate", "--ca", self.random.choice(("host", "operator")))
         if self.chance(0.3):
             yield self.interrupted(rotation, INTERRUPTIBLE["rotate"])

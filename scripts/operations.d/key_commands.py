@@ -13,8 +13,8 @@ from credentials import fingerprint_of, parse_certificate
 from fixtures.cluster import poll_until
 from model import ABSENT, MAYBE, NO, YES, Certificate, narrows
 from operation import Operation, Refusal
-from sequence import (ALL_NAMES, APPLICATIONS, CERTIFIED_PEOPLE, EXPIRING_SECONDS,
-                      FOLDER_APPLICATION, SIDECARS)
+from sequence import (ALL_NAMES, AS_BEFORE, CERTIFIED_PEOPLE, EXPIRING_SECONDS, FOLDER_APPLICATION,
+                      RESTRICTED, SECRET_APPLICATION, SIDECARS)
 from world import Revocation, sidecar_has_key
 
 # How long a revocation may take to reach a running node through the replicated log.
@@ -28,13 +28,20 @@ class KeyOperation(Operation):
         return Revocation(self.keys, f"name {name} ", name, self.world.certificates_of(name),
                           older_lines=self.world.known_revocations(self.keys))
 
+    def is_known(self, name: str) -> bool:
+        """Returns whether every command that reaches the hosts must find the name's certificate."""
+        newest = self.world.newest.get(name, [])
+        return (any(certificate.is_recorded for certificate in newest)
+                and all(self.model.unrevoked(certificate) == YES for certificate in newest)
+                and len(self.command.unreachable) < 2)
+
     def is_valid(self, name: str) -> bool:
-        """Returns whether this copy has complete credentials for the name that will stay valid."""
-        certificate = self.keys.people.get(name)
+        """Returns whether the command can write credentials for the name that will stay valid."""
         soon = time.time() + EXPIRING_SECONDS
-        if not certificate or self.model.validity(certificate, soon) != YES:
-            return False
-        return name not in APPLICATIONS or self.keys.has_private_key(certificate)
+        return self.is_known(name) and all(
+            self.model.validity(certificate, soon) == YES
+            and (name != SECRET_APPLICATION or self.keys.has_private_key(certificate))
+            for certificate in self.world.newest[name])
 
     def complete_own_revocations(self) -> None:
         """Records that the command has delivered the revocations that this copy signed earlier."""
@@ -46,53 +53,64 @@ class KeyOperation(Operation):
 class Issue(KeyOperation):
     """`keys issue`. The arguments are a name, permissions and a lifetime.
 
-    If the name's last certificate allows anything that the new one does not, the command *narrows*
-    the name, and must revoke its earlier certificates.
+    If any of the name's certificates allows anything that the new one does not, the command
+    *narrows* the name, and must revoke them.
     """
 
     has_journal = False
 
-    def is_wider(self, certificate: Certificate) -> bool:
-        return narrows(certificate.permissions, self.command.arguments[1])
+    def is_wider(self, certificate: Certificate, is_restricted: bool) -> bool:
+        return (narrows(certificate.permissions, self.command.arguments[1])
+                or (is_restricted and not parse_certificate(certificate.text).is_restricted))
 
     def needs_root_key(self) -> bool:
-        return any(self.is_wider(certificate) and certificate.unrevoked != NO
-                   for certificate in self.world.certificates_of(self.command.arguments[0]))
+        name, _permissions, lifetime = self.command.arguments
+        unrevoked = [old for old in self.world.certificates_of(name) if old.unrevoked != NO]
+        may_restrict = lifetime == RESTRICTED or any(parse_certificate(old.text).is_restricted
+                                                     for old in unrevoked)
+        return any(self.is_wider(old, may_restrict) for old in unrevoked)
 
     def start(self) -> list[str]:
         self.name, self.permissions, lifetime = self.command.arguments
-        self.last = self.keys.people.get(self.name)
         self.certificate: Certificate | None = None
         self.revocation = self.revocation_of_name(self.name) if self.needs_root_key() else None
-        # The command must know this copy's last certificate, and the last one on the hosts.
-        self.reaches_hosts = not (self.command.unreachable or self.unlisted_members())
-        recorded = self.world.recorded.get(self.name) if self.reaches_hosts else None
-        self.must_revoke = any(self.is_wider(last) and self.model.unrevoked(last) == YES
-                               for last in (self.last, recorded) if last)
+        is_offline = len(self.command.unreachable) > 1
+        self.must_revoke = not is_offline and any(
+            old.is_recorded and self.model.unrevoked(old) == YES
+            and self.is_wider(old, lifetime == RESTRICTED)
+            for old in self.world.certificates_of(self.name))
         # A revocation that this copy has not delivered or seen may also cover the new certificate.
         self.is_doubtful = any(other.name == self.name for other in self.world.undelivered) or (
             bool(self.command.unreachable) and self.world.lacks_revocations(self.keys))
-        args = ["keys", "issue", self.name, "--role", self.permissions, "--valid", lifetime]
-        self.own_key = self.world.new_key() if self.name in CERTIFIED_PEOPLE else None
+        # The certificates whose terms the new one must keep, if the model is sure of them.
+        is_sure = self.is_known(self.name) and not self.is_doubtful
+        self.before = list(self.world.newest[self.name]) if is_sure else []
+
+        args = ["keys", "issue", self.name, "--role", self.permissions]
+        if lifetime == RESTRICTED:
+            args += ["--valid", "30d", "--source-address", "127.0.0.0/8"]
+        elif lifetime != AS_BEFORE:
+            args += ["--valid", lifetime]
+        has_own_key = self.name in CERTIFIED_PEOPLE and lifetime != AS_BEFORE
+        self.own_key = self.world.new_key() if has_own_key else None
         if self.own_key:
             args += ["--public-key", f"{key_file(self.own_key)}.pub"]
         if self.name == FOLDER_APPLICATION:
             args += ["--write-to", str(self.world.applications[self.name].folder)]
-        return args
+        return [*args, "--offline"] if is_offline else args
 
     def collect_certificates(self) -> None:
         if self.revocation and self.revocation.is_signed():
             # The delivery of the revocation is a run that can be resumed.
             self.has_journal = True
             self.world.begin(self.revocation)
-        text = self.keys.certificate_text(self.name)
-        if text and not self.certificate and not (self.last and text == self.last.text):
+        text = self.world.unseen_text(self.keys, self.name)
+        if text and not self.certificate:
             key = self.own_key or self.world.generated_key(self.keys, self.name, text)
             self.certificate = Certificate(self.name, self.permissions, key, text,
                                            unrevoked=MAYBE if self.is_doubtful else YES)
-            self.keys.people[self.name] = self.certificate
             self.world.add_certificate(self.certificate)
-            self.world.recorded.pop(self.name, None)
+            self.world.newest.setdefault(self.name, []).append(self.certificate)
         super().collect_certificates()
 
     def failed(self, refusals: set[Refusal]) -> None:
@@ -102,10 +120,23 @@ class Issue(KeyOperation):
     def succeeded(self, output: Output) -> None:
         if not self.certificate:
             self.world.report("issue", f"{self.name} has no new certificate")
-        elif self.reaches_hosts and self.world.certificates_of(self.name)[-1] is self.certificate:
-            self.world.recorded[self.name] = self.certificate
+        elif self.before and not any(map(self.keeps_terms_of, self.before)):
+            self.world.report("issue", f"{self.name} has lost terms that were not mentioned")
         if self.revocation and (self.must_revoke or self.revocation.is_signed()):
             self.world.complete(self.revocation)
+
+    def keeps_terms_of(self, certificate: Certificate) -> bool:
+        assert self.certificate
+        old, new = parse_certificate(certificate.text), parse_certificate(self.certificate.text)
+        keeps_lifetime = self.command.arguments[2] != AS_BEFORE or new.lifetime == old.lifetime
+        keeps_key = bool(self.own_key) or new.key == old.key
+        return keeps_lifetime and keeps_key and new.is_restricted >= old.is_restricted
+
+    def recorded(self) -> None:
+        super().recorded()
+        if self.certificate and not self.is_doubtful:
+            self.certificate.is_recorded = True
+            self.world.newest[self.name] = [self.certificate]
 
 
 class Revoke(KeyOperation):
@@ -121,7 +152,8 @@ class Revoke(KeyOperation):
 
     def refusals(self) -> set[Refusal]:
         by, name = self.command.arguments
-        is_unknown = by == "serial" and name not in self.keys.people
+        is_unknown = by == "serial" and not (self.is_known(name)
+                                             and self.world.newest[name][-1].is_recorded)
         return super().refusals() | ({Refusal.NOTHING_TO_DO} if is_unknown else set())
 
     def start(self) -> list[str]:
@@ -138,7 +170,7 @@ class Revoke(KeyOperation):
         self.has_root_key = self.world.has_root_key(self.keys) and signers <= self.keys.own_keys()
         self.doubtful_key: str | None = None
         if by == "serial":
-            certificate = self.keys.people.get(self.name, certificates[0])
+            certificate = self.world.newest.get(self.name, certificates)[-1]
             target = str(parse_certificate(certificate.text).serial)
             self.revocation = Revocation(self.keys, f"serial operator {target}",
                                          certificates=[certificate])
@@ -149,7 +181,7 @@ class Revoke(KeyOperation):
                                          key_files=[key])
         else:
             is_listed = self.name in self.command.inventory.section("person")
-            is_known = is_listed or self.name in self.keys.people
+            is_known = is_listed or self.is_known(self.name)
             target = self.name if is_known and by == "name" else f"person:{self.name}"
             self.revocation = self.revocation_of_name(self.name)
             self.add_keys_of_name(is_listed)
@@ -165,9 +197,8 @@ class Revoke(KeyOperation):
         elif installed != {ABSENT}:
             # Only a colleague's inventory lists the key, and the command may not see it.
             self.doubtful_key = self.name
-        last = self.keys.people.get(self.name)
-        if last and self.keys.has_private_key(last):
-            self.revocation.key_files.append(last.key)
+        self.revocation.key_files += [old.key for old in self.world.certificates_of(self.name)
+                                      if self.keys.has_private_key(old)]
 
     def ran_partly(self, output: Output) -> None:
         self.world.begin(self.revocation)
@@ -269,6 +300,10 @@ class Rotate(KeyOperation):
 
     def start(self) -> list[str]:
         verb, arguments = self.command.verb, self.command.arguments
+        self.node_key = None
+        if arguments[:1] == ("--node",):
+            path = self.world.cluster.directory(arguments[1]) / "keys/node_key.pub"
+            self.node_key = path.read_text().split()[1] if path.exists() else None
         self.old_cas = {ca for bundle in self.world.bundles() for ca in bundle.cas
                         if ca.stage == "current"}
         self.was_rotating = self.keys.is_rotating()
@@ -276,7 +311,7 @@ class Rotate(KeyOperation):
         self.needs_all_members = self.is_complete and bool(arguments)
         if self.rotated_roles() & USERS_CAS:
             for name, application in self.world.applications.items():
-                application.is_protected &= self.is_valid(name) and verb != "keys rollback"
+                application.is_protected &= self.is_valid(name)
         return ["keys", "rotate", *arguments] if arguments else verb.split()
 
     def ran_partly(self, output: Output) -> None:
@@ -295,6 +330,8 @@ class Rotate(KeyOperation):
             self.world.is_rotation_paused = True
         if arguments[:1] == ("--node",):
             self.world.revoked_nodes.discard(arguments[1])
+            if self.node_key and self.node_key not in (self.keys.path / "known_hosts").read_text():
+                self.world.report("trust", f"clients still accept the old key of {arguments[1]}")
         # A complete rotation must drop the old CA, except on a node that `--force` has left out.
         if len(arguments) == 2 and self.is_complete and not self.was_rotating:
             self.world.dropped_cas |= {ca.fingerprint for ca in self.old_cas
@@ -310,17 +347,19 @@ class Rotate(KeyOperation):
 
 
 class Renew(KeyOperation):
-    """`keys renew`, which also writes the files of the applications that this copy knows."""
+    """`keys renew`, which also writes the files of the applications."""
 
     needs_all_members = True
 
     def names(self) -> list[str]:
         lists_all = ALL_NAMES in self.command.arguments
-        return [name for name in self.keys.people if lists_all or self.is_valid(name)]
+        return [name for name in self.world.newest if lists_all or self.is_valid(name)]
 
     def refusals(self) -> set[Refusal]:
         is_refused = not all(map(self.is_valid, self.names()))
-        return super().refusals() | ({Refusal.REVOKED} if is_refused else set())
+        # A name that was issued offline, or revoked long ago, may also be unknown.
+        invalid = {Refusal.REVOKED, Refusal.NOTHING_TO_DO}
+        return super().refusals() | (invalid if is_refused else set())
 
     def start(self) -> list[str]:
         args = ["keys", "renew"]

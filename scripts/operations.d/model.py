@@ -102,6 +102,7 @@ class Certificate:
     trusted: Bounds = YES  # whether the nodes trust its CA
     expires: float = float("inf")  # in seconds since 1970
     serial_unrevoked: Bounds = YES  # NO once it is revoked by serial number
+    is_recorded: bool = False  # whether every copy of the keys directory must know it
 
 
 def entries_of(inventory: Inventory) -> Entries:
@@ -185,9 +186,14 @@ class Model:
         return model
 
     def goal(self, inventory: Inventory, known_sidecars: Iterable[str]) -> Entries:
-        """Returns the entries that a deployment should leave on the hosts that it knows."""
+        """Returns the entries that a deployment should leave.
+
+        A sidecar that the inventory lacks loses its permissions. Its users' entries are deleted
+        only if the deployment knows the login on its host.
+        """
         hosts = {*inventory.section("member"), *inventory.section("sidecar"), *known_sidecars}
-        removed = {entry: ABSENT for entry in self.entries if entry[0] in hosts}
+        removed = {entry: ABSENT for entry in self.entries
+                   if entry[0] in hosts or entry[1] == f"sidecar {entry[0]}"}
         return {**removed, **entries_of(inventory)}
 
     def omissions(self, plan: Plan, goal: Entries) -> list[Entry]:

@@ -11,7 +11,7 @@ from enum import Enum
 
 from controller import BAD_SETTINGS, BUSY, FAILED, NO_QUORUM, NOT_FOUND, PENDING, Output
 from sequence import Command
-from world import KeysDirectory, World
+from world import KeysDirectory, Renewal, World
 
 
 class Refusal(Enum):
@@ -49,6 +49,10 @@ class Operation:
 
     def __init__(self, world: World, keys: KeysDirectory, command: Command) -> None:
         self.world, self.model, self.keys, self.command = world, world.model, keys, command
+        self.renewals: list[Renewal] = []
+        # A command that cannot reach every host may not know the newest certificates.
+        self.renewable = [certificate for name, newest in world.newest.items() for certificate
+                          in (world.certificates_of(name) if command.unreachable else newest)]
 
     def start(self) -> list[str]:
         """Records the state before the command, and returns the command line."""
@@ -79,7 +83,14 @@ class Operation:
 
     def collect_certificates(self) -> None:
         """Adds the certificates that the command has signed so far to the model."""
-        self.world.collect_renewals(self.keys)
+        self.renewals += self.world.collect_renewals(self.keys, self.renewable)
+
+    def recorded(self) -> None:
+        """Called if the command has finished undisturbed, and has reached all hosts."""
+        for old, new in self.renewals:
+            new.is_recorded = True
+            self.world.newest[new.name] = [other for other in self.world.newest[new.name]
+                                           if other is not old]
 
     def confirmed_late(self) -> None:
         """Called if another command has run while this one was waiting at its prompt."""

@@ -169,6 +169,8 @@ class Runner:
             refusals |= {Refusal.CONCURRENT, *operation.refusals()}
         was_killed = was_disturbed and step.signal is not None
         self.judge(operation, status, refusals, was_killed)
+        if status in (0, PENDING) and not (was_disturbed or is_overlapping or command.unreachable):
+            operation.recorded()
         has_new_files = self.reload_applications(command)
         # Check access if the command succeeded, or failed by itself after it began to change
         # things. After a signal, the next successful command triggers the check.

@@ -33,6 +33,9 @@ UID, GID = 4001, 4100  # a Unix account, which uses the first node's local socke
 ACCOUNTS = (f"account {UID}", f"group {GID}")
 # A certificate with this lifetime expires during the sequence.
 EXPIRING_SECONDS = 6
+# Two lifetimes for `keys issue`. With the first, the command mentions neither a lifetime nor a key.
+# With the second, it adds a restriction to source addresses, which all users satisfy.
+AS_BEFORE, RESTRICTED = "as before", "restricted"
 # The argument of a renewal that also lists the names that the operator knows to be revoked.
 ALL_NAMES = "all names"
 # The argument of a deployment that does not remove the members that its inventory lacks.

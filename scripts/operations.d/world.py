@@ -18,12 +18,12 @@ import json
 import shutil
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from applications import Application
 from cluster import Cluster, key_file, sidecar_directory
 from credentials import Bundle, fingerprint_of, parse_certificate
-from model import MAYBE, NO, YES, Bounds, Certificate, Model, narrows
+from model import MAYBE, NO, YES, Bounds, Certificate, Model
 from sequence import APPLICATIONS
 
 if TYPE_CHECKING:
@@ -41,8 +41,6 @@ class KeysDirectory:
     """One copy of the keys directory."""
 
     path: Path
-    # The newest certificate of each person and application in this copy.
-    people: dict[str, Certificate] = field(default_factory=dict)
     # The operations by the names of their journals. The names sort by age.
     runs: dict[str, Operation] = field(default_factory=dict)
     # The last run that began a step, unless it succeeded. A refused command does not count.
@@ -52,7 +50,7 @@ class KeysDirectory:
     def copy_to(self, path: Path) -> KeysDirectory:
         print(f"$ cp -a {self.path} {path}")
         shutil.copytree(self.path, path)
-        keys = KeysDirectory(path, dict(self.people))
+        keys = KeysDirectory(path)
         for name, operation in self.runs.items():
             keys.runs[name] = copy.copy(operation)
             keys.runs[name].keys = keys
@@ -129,6 +127,11 @@ class Revocation:
         return self.line is not None
 
 
+class Renewal(NamedTuple):
+    old: Certificate
+    new: Certificate
+
+
 @dataclass
 class World:
     """The real cluster, the model, and what else the checks must remember between commands."""
@@ -138,8 +141,9 @@ class World:
     violations: list[tuple[str, str]] = field(default_factory=list)  # each kind and message
     applications: dict[str, Application] = field(
         default_factory=lambda: {name: Application(name) for name in APPLICATIONS})
-    # For each name, the last certificate that `keys issue` has recorded on all hosts.
-    recorded: dict[str, Certificate] = field(default_factory=dict)
+    # The certificate that decides each user's next one, whichever copy signs it. After an outage
+    # or an interruption, there may be several candidates.
+    newest: dict[str, list[Certificate]] = field(default_factory=dict)
     # The revocations that are signed in some copy, but have not reached all nodes.
     undelivered: list[Revocation] = field(default_factory=list)
     # The CAs that all nodes have stopped trusting.
@@ -158,7 +162,7 @@ class World:
     def forget_cluster(self) -> None:
         """Records that the cluster and all copies of its keys directory have been destroyed."""
         self.model.serving.clear()
-        self.recorded.clear()
+        self.newest.clear()
         self.undelivered.clear()
         self.revoked_sidecars.clear()
         self.upgraded.clear()
@@ -248,30 +252,37 @@ class World:
         shutil.copy(keys.path / "people" / name, Path("users", key))
         return key
 
-    def collect_renewals(self, keys: KeysDirectory) -> None:
-        """Adds re-signed certificates to the model. Each inherits the old one's revocations."""
-        for name, old in keys.people.items():
-            text = keys.certificate_text(name)
-            if not text or text == old.text:
+    def unseen_text(self, keys: KeysDirectory, name: str) -> str | None:
+        """Returns the certificate of a name in this copy, unless the model already has it."""
+        text = keys.certificate_text(name)
+        return None if any(known.text == text for known in self.certificates_of(name)) else text
+
+    def collect_renewals(self, keys: KeysDirectory, allowed: list[Certificate]) -> list[Renewal]:
+        """Adds re-signed certificates to the model. Each inherits the old one's revocations.
+
+        Only the `allowed` certificates may have been renewed.
+        """
+        renewals = []
+        for name, newest in self.newest.items():
+            text = self.unseen_text(keys, name)
+            if not text:
                 continue
-            known = [other for other in self.certificates_of(name) if other.text == text]
-            if known:
-                # The copy has fetched a colleague's certificate from the hosts.
-                keys.people[name] = known[0]
+            same = [old for old in self.certificates_of(name)
+                    if parse_certificate(old.text).terms() == parse_certificate(text).terms()]
+            originals = [old for old in same if old in newest or old in allowed]
+            if not originals:
+                self.report("renewal", f"{name} was renewed with terms that are not its newest")
+            if not same:
                 continue
-            new = keys.people[name] = replace(self.original(old, text), text=text)
-            if self.lacks_revocations(keys) or self.undelivered:
-                # This copy cannot know whether the old serial number was revoked.
+            old = (originals or same)[-1]
+            new = replace(old, text=text, is_recorded=False)
+            if len(originals) > 1 or not old.is_recorded or self.undelivered:
+                # The command may not have known that the old serial number was revoked.
                 new.serial_unrevoked |= MAYBE
             self.add_certificate(new)
-
-    def original(self, old: Certificate, renewed: str) -> Certificate:
-        """Returns the certificate that was renewed: `old`, or a colleague's newer one."""
-        permissions = parse_certificate(renewed).permissions
-        same = [other for other in self.certificates_of(old.name) if other.key == old.key
-                and not narrows(other.permissions, permissions)
-                and not narrows(permissions, other.permissions)]
-        return old if not same or (old in same and old.unrevoked != NO) else same[-1]
+            newest.append(new)
+            renewals.append(Renewal(old, new))
+        return renewals
 
     def observe_bundles(self) -> None:
         """Updates the model with the CAs and the delayed revocations that the nodes have now."""

@@ -140,8 +140,8 @@ mod tests {
         ("scale", &["3"]),
         ("keys rotate", &["peer", "4", "done"]),
         ("keys rotate", &["--node", "4", "n1"]),
-        ("keys revoke", &["alice", ""]),
-        ("keys revoke", &["bob", ""]),
+        ("keys revoke", &["alice", "", "1"]),
+        ("keys revoke", &["bob", "", "2"]),
     ];
 
     fn run((verb, args): (&str, &[&str]), outcome: &'static str, steps: usize) -> Run {

@@ -299,10 +299,12 @@ impl<'a> Recovery<'a> {
     fn replace_unsupported_binary(&self, node: &NodeSpec) -> Result<(), Failure> {
         let host = &self.cluster.host;
         let paths = NodePaths::of(node);
-        let wanted = self.cluster.executable(Some(&self.state), node);
-        let found = host.find(&paths, &Wanted { executable: Some(&wanted), files: &[] })?;
+        // Compare with the running binary, because the desired one may be missing on this machine.
+        let own = Wanted { executable: Some(&self.cluster.own_binary), files: &[] };
+        let found = host.find(&paths, &own)?;
         if found.other_binary.is_some_and(|installed| is_too_old(&installed.version)) {
-            host.receive_executable(&paths, &wanted)?;
+            let desired = self.cluster.executable(Some(&self.state), node);
+            host.receive_executable(&paths, &desired)?;
         }
         Ok(())
     }

@@ -339,12 +339,9 @@ stage_production() {
 
 upgrade() {
     run_operations_guide "Upgrade" 2
-    # The new image runs, but the cluster version is still the old one until the manual's next
-    # block.
     paxos-ctl status inventory/kubernetes.yaml || [ $? = 2 ]
     check_voters 3
-    prints "lacks the features" paxos-ctl status inventory/kubernetes.yaml ||
-        fail "status does not report the old cluster version"
+    check_version_is_raised
     run_operations_guide "Upgrade" 3
     check_voters 3
 }

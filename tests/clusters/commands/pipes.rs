@@ -140,6 +140,7 @@ fn run_with_cut(mut command: Command, (start, rest): (&str, &str), after_cut: Af
     command.stdin(OwnedFd::from(reader)).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = ChildGuard(command.spawn().unwrap());
     if let AfterCut::Pause = after_cut {
+        #[expect(clippy::disallowed_methods, reason = "the input must stay empty for a while")]
         std::thread::sleep(Duration::from_millis(100));
         assert_eq!(child.0.try_wait().unwrap(), None, "{command:?} exits before its input ends");
         writer.write_all(rest.as_bytes()).unwrap();

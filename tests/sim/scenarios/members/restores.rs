@@ -154,7 +154,7 @@ pub fn a_rebooted_node_waits_for_a_witness_that_returns_soon(runner: &Runner) {
 /// If their directories were copied, they need an operator.
 pub fn a_missing_host_delays_a_boot_and_blocks_a_copy(runner: &Runner) {
     runner.for_each_seed(SEEDS, |seed, trace| {
-        let risk = if seed % 2 == 0 { RollbackRisk::Boot } else { RollbackRisk::Copy };
+        let risk = if seed.is_multiple_of(2) { RollbackRisk::Boot } else { RollbackRisk::Copy };
         let mut world = World::new(seed, Params::fault_free(3), trace);
         world.run_until_stable_leader();
         world.write_at(WITNESS, put("acknowledged", "")).expect("all nodes are running");
@@ -256,7 +256,7 @@ pub fn a_long_absence(seed: u64, trace: &Trace) {
         world.write_at(WITNESS, put("acknowledged", "")).expect("two of three nodes are a quorum");
     }
     world.run_for(OBSERVATION);
-    if seed % 2 == 0 {
+    if seed.is_multiple_of(2) {
         stop(&mut world, RESTORED);
     }
     if seed % 4 < 2 {

@@ -26,7 +26,7 @@ jobs:
         steps:
           - fmt shell python workflow deny rules
           - clippy doc planted
-          - test
+          - test ansible
           - slow
           - seeds models
           - nemesis operations

@@ -75,7 +75,7 @@ pub enum Fault {
          error, run: {0} --list"
     )]
     ScriptFailed(String),
-    /// A file in an inventory directory begins like JSON, but is invalid.
+    /// A file in an inventory directory should be JSON, but is empty or invalid.
     #[error("{0} is not valid JSON, and may have been cut off; fix it or remove it")]
     SourceNotJson(String),
     /// Ansible's settings cannot be read.

@@ -59,7 +59,10 @@ fn the_documented_limits_match_the_code() {
         ("members", vec![MEMBERS_MAX]),
         ("proposers", vec![PROPOSERS_PER_COUNTER as usize]),
         ("file", vec![yaml::FILE_BYTES_MAX as usize]),
-        ("listing of Ansible, or a file that Ansible reads", vec![LISTING_BYTES_MAX as usize]),
+        (
+            "listing of Ansible, or an inventory that is one INI or encrypted file",
+            vec![LISTING_BYTES_MAX as usize],
+        ),
         ("keys and values in one file", vec![yaml::NODES_MAX]),
         ("nesting of lists and mappings", vec![yaml::DEPTH_MAX]),
     ] {

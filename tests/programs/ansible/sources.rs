@@ -125,6 +125,7 @@ fn a_source_that_fails_inside_a_directory_is_an_error() {
         ("people.sh", "#!/bin/sh\nfalse\n", 0o755, "people.sh --list"),
         ("people.sh", "#!/bin/sh\ntrue\n", 0o644, "chmod +x"),
         ("people.json", "{\"all\":{\"vars\"", 0o644, "people.json is not valid JSON"),
+        ("people.json", "", 0o644, "people.json is not valid JSON"),
         ("more/people", "#!/bin/sh\nfalse 'Accept: json'\n", 0o755, "more/people --list"),
     ] {
         let file = project.write(&format!("inventory/{name}"), text);

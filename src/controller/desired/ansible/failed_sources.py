@@ -23,6 +23,8 @@ class InventoryModule(BaseInventoryPlugin):  # type: ignore[misc]
         """Accepts a program, which has failed if it gets here, and a file with invalid JSON."""
         with open(path, "rb") as source:
             start = source.read(256).lstrip()
+        if not start and path.endswith(".json"):
+            return True
         if start.startswith(b"{"):
             try:
                 DataLoader().load_from_file(path)

@@ -19,7 +19,6 @@ use super::{Checker, NodeSpec};
 use crate::host::Layout;
 use paxos_ssh_interface::transport::pki::certify::PublicKey;
 use paxos_ssh_interface::transport::pki::identity::is_person_name;
-use paxos_ssh_interface::transport::pki::key_types::PERSON_KEYS;
 use paxos_ssh_interface::transport::pki::logins::{
     CaPrincipal, NONE, is_own_principal, is_verifiable,
 };
@@ -269,13 +268,15 @@ impl Checker {
         let line = text.strip_prefix("cert-authority ").unwrap_or(&text);
         let bare = line.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
         match (PublicKey::from_openssh(&bare), bare.split(' ').next().unwrap_or_default()) {
-            (Ok(key), _) if is_verifiable(&key) => return Some(key),
-            (_, kind @ ("ssh-rsa" | "ssh-dss")) => {
-                self.invalid(at, what, kind.to_owned(), PERSON_KEYS);
+            (Ok(key), _) if is_verifiable(&key) && !super::people::is_ml_dsa(&key) => {
+                return Some(key);
+            }
+            (Ok(_), kind) | (_, kind @ ("ssh-rsa" | "ssh-dss")) => {
+                let wanted = "Ed25519, ECDSA, or RSA with 2,048 to 8,192 bits";
+                self.invalid(at, what, kind.to_owned(), wanted);
             }
             _ => {
-                let wanted = "the line from the CA's .pub file, with an Ed25519, ECDSA, ML-DSA or \
-                    RSA key";
+                let wanted = "the line from the CA's .pub file, with an Ed25519, ECDSA or RSA key";
                 self.invalid(at, what, "something else".to_owned(), wanted);
             }
         }

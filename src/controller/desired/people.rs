@@ -19,6 +19,7 @@ use super::groups::{Host, Setting};
 use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::{Entry, Node, Value};
+use paxos_ssh_interface::transport::pki::certify::PublicKey;
 use paxos_ssh_interface::transport::pki::identity::ListedKey;
 use paxos_ssh_interface::transport::pki::rights::Rights;
 use std::collections::BTreeMap;
@@ -186,6 +187,11 @@ impl PlainKey {
         match ListedKey::parse(&line)? {
             Some(listed) if !line.contains('\n') => {
                 listed.check_algorithm().map_err(|error| error.to_string())?;
+                if is_ml_dsa(&listed.key) {
+                    let reason = "an ML-DSA key needs a certificate; remove the entry, and issue \
+                        a certificate for the key instead";
+                    return Err(reason.to_owned());
+                }
                 Ok(line)
             }
             _ => Err("the entry has no name or contains a line break".to_owned()),
@@ -200,6 +206,12 @@ impl PlainKey {
         let listed = ListedKey::parse(&self.line()?)?;
         listed.ok_or_else(|| "the entry has no name".to_owned())
     }
+}
+
+/// Returns whether `key` is an ML-DSA key. A node of release 0.7.0 cannot parse such a key, and
+/// does not start if its list of users or of CAs has one. Listing it would prevent a rollback.
+pub(super) fn is_ml_dsa(key: &PublicKey) -> bool {
+    key.algorithm().to_string().starts_with("ssh-mldsa")
 }
 
 fn scalar(node: &Node) -> Option<String> {

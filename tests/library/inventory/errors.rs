@@ -293,3 +293,20 @@ fn quotas_and_rate_limits_are_validated() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+/// A node of release 0.7.0 would not start with such a key in its lists, so a rollback would fail.
+#[test]
+fn an_ml_dsa_key_cannot_be_listed_as_a_user_or_as_a_ca() {
+    use russh::keys::{Algorithm, PrivateKey};
+    for algorithm in [Algorithm::MlDsa44Ed25519, Algorithm::MlDsa87P384] {
+        let key = PrivateKey::random(&mut rand::rng(), algorithm).unwrap();
+        let key = key.public_key().to_openssh().unwrap();
+        let user = format!("paxos_people: {{bob: {{rights: read, key: {key:?}}}}}");
+        let ca = format!("paxos_user_cas: {{co: {{key: {key:?}, principals: {{dev: read}}}}}}");
+        for (variable, expected) in [(user, "needs a certificate"), (ca, "ECDSA, or RSA")] {
+            let text = with_group_line(&variable);
+            let error = load(&text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+}

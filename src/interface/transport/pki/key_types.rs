@@ -1,14 +1,14 @@
 //! Decides which types of keys and signatures are accepted.
 //!
-//! russh can verify RSA signatures that use SHA-1, and RSA keys of only 1,024 bits. Both are refused
-//! here, for users and for the CAs that sign certificates.
+//! russh can verify RSA signatures that use SHA-1, and RSA keys of only 1,024 bits. Both are
+//! refused here, for users and for the CAs that sign certificates.
 
 use super::refusal::Refusal;
 use russh::keys::ssh_key::public::{KeyData, RsaPublicKey};
 use russh::keys::ssh_key::{Algorithm, Certificate, EcdsaCurve, HashAlg};
 use std::ops::RangeInclusive;
 
-/// The types of keys that users and external CAs may have, as shown in messages.
+/// The types of keys that users may have, as shown in messages.
 pub const PERSON_KEYS: &str = "Ed25519, ECDSA, ML-DSA, or RSA with 2,048 to 8,192 bits";
 
 /// The accepted sizes of an RSA key. The SSH library cannot verify a larger key.

@@ -146,6 +146,15 @@ impl RequestLimiter {
         Ok(permit)
     }
 
+    /// Waits up to `limit` for an ordinary permit, for a line of a batch.
+    pub(super) async fn wait_for_line(
+        &self,
+        limit: Duration,
+    ) -> Result<RequestPermit<'_>, Failure> {
+        let tenant = Tenant::default();
+        self.or_busy(self.permits.wait_for(&tenant, limit).await)
+    }
+
     fn permit(&self, _permit: Option<Permit>) -> RequestPermit<'_> {
         self.taken.inc();
         RequestPermit { _permit, taken: &self.taken, in_progress: Some(self.in_progress.begin()) }

@@ -249,12 +249,13 @@ pub(super) enum LockOutcome {
     ShutDown(Failure),
 }
 
-/// Returns the HTTP response to a request for a lock.
-async fn respond_to_lock(
+/// Waits for a lock, and returns the response as JSON. The request runs in its own task, which
+/// leaves the queue if this future is dropped.
+pub(super) async fn take_lock_in_task(
     context: Context,
     plan: LockPlan,
     lease: LeaseId,
-) -> Result<Response, Failure> {
+) -> Result<Vec<Bytes>, Failure> {
     let (reply, outcome) = oneshot::channel();
     // This future is dropped if the client disconnects, but the task must then leave the queue.
     let gone = CancellationToken::new();
@@ -271,7 +272,7 @@ async fn respond_to_lock(
         take_lock(&context, (&plan, lease, Format::Json), None, gone.cancelled(), respond).await;
     });
     match outcome.await {
-        Ok(LockOutcome::Held(chunks)) => Ok(http::in_chunks("application/json", chunks)),
+        Ok(LockOutcome::Held(chunks)) => Ok(chunks),
         Ok(LockOutcome::Failed(failure) | LockOutcome::ShutDown(failure)) => Err(failure),
         // The task is dropped only if the process exits.
         Ok(LockOutcome::Gone) | Err(_) => std::future::pending().await,
@@ -289,7 +290,8 @@ pub(super) async fn respond(
     revoked: BoxFuture<'static, Failure>,
 ) -> Result<Response, Failure> {
     if let Recipe::Take(plan, lease) = recipe {
-        return respond_to_lock(context, plan, lease).await;
+        let chunks = take_lock_in_task(context, plan, lease).await?;
+        return Ok(http::in_chunks("application/json", chunks));
     }
     let (output, mut messages) = mpsc::channel(1);
     let (begun, has_begun) = oneshot::channel();

@@ -13,6 +13,7 @@
 //! same way when a shutdown begins.
 
 use super::batch::Batch;
+use super::batch::lateness::{Lateness, PAUSE_MAX};
 use super::budget::{self, Prepaid};
 use super::cluster::{Cluster, command_failure};
 use super::data::DataCall;
@@ -195,13 +196,8 @@ impl Verbs {
                 }
             }
             (Ok(ParsedCommand { verb: Verb::Batch { window, raw }, timeout, .. }), Ok(_)) => {
-                let batch = Batch {
-                    cluster: &self.cluster,
-                    limiter: &self.limiter,
-                    output: &output,
-                    unread,
-                };
-                let serving = Box::pin(batch.serve(BatchOptions { window, raw, timeout }, stdin));
+                let options = BatchOptions { window, raw, timeout };
+                let serving = Box::pin(self.serve_batch(options, stdin, &output, unread));
                 let running = unless_interrupted(&output, serving);
                 let ended = closing.run_until_cancelled(running).await;
                 ended.unwrap_or(Err(CommandError::Disconnected))
@@ -231,6 +227,23 @@ impl Verbs {
         }
         // Hold the permit until the client has received its response.
         conclude(&output, ended, format).await;
+    }
+
+    async fn serve_batch(
+        &self,
+        options: BatchOptions,
+        stdin: Stdin,
+        output: &Output,
+        unread: &Arc<Account>,
+    ) -> Result<u8, CommandError> {
+        let Verbs { cluster, limiter, waits, .. } = self;
+        let lateness = &Lateness::new(PAUSE_MAX);
+        let batch = Batch { cluster, limiter, waits, output, unread, lateness };
+        tokio::select! {
+            biased;
+            served = batch.serve(options, stdin) => served,
+            never = lateness.follow_clock() => match never {},
+        }
     }
 
     fn count(&self, ended: &Result<u8, CommandError>, started: Instant) {

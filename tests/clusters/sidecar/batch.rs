@@ -5,6 +5,7 @@ use crate::coordination::{Background, one_node};
 use crate::permit;
 use serde_json::Value;
 use std::io::Write;
+use support::poll_until;
 
 /// One line of each kind that the sidecar runs in a different way, and lines that fail.
 const LINES: &str = r#"put a 1
@@ -65,6 +66,27 @@ fn a_wide_window_keeps_the_order_of_the_responses() {
     for (number, response) in (1..).zip(responses) {
         assert_eq!((&response["id"], &response["ok"]), (&Value::from(number), &Value::from(true)));
     }
+}
+
+#[test]
+fn the_lock_request_of_an_interrupted_batch_leaves_the_queue() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let sidecar = Sidecar::start(&cluster, &[]);
+    let wait_for_queue = |length: &str| {
+        poll_until(&format!("the queue has {length} keys"), || {
+            let counted = cluster.ssh("node1", "paxos list job/ --count").stdout();
+            (counted.trim() == length).then_some(())
+        });
+    };
+    let [holder, waiter] = [(); 2].map(|()| sidecar.grant_lease());
+    sidecar.request(&format!("POST /v1/lock/job?lease={holder}")).expect(200);
+    let mut batch = Background::start(sidecar.paxos_command().arg("batch"));
+    writeln!(batch.process.0.stdin.as_mut().unwrap(), "lock job --lease {waiter}").unwrap();
+    wait_for_queue("2");
+    drop(batch);
+    wait_for_queue("1");
+    sidecar.request(&format!("PUT /v1/lease/{waiter}")).expect(200);
 }
 
 #[test]

@@ -127,8 +127,10 @@ fn renewals_and_releases_do_not_count_towards_requests_max() {
     let held = sidecar.request(&format!("POST /v1/lock/job?lease={first}")).expect(200).json();
     let _holds_the_permit = start_unfinished_write(&sidecar);
     assert_eq!(sidecar.request("DELETE /v1/kv?prefix=k").expect(503).error_code(), "busy");
-    let line = sidecar.paxos(&[b"batch"], b"get k --timeout 1s\n").expect(0).json();
-    assert_eq!(line["error"]["code"], "busy");
+    let lines = sidecar.paxos(&[b"batch", b"--timeout=1s"], b"get k\nlist k\nstatus\n");
+    let lines = lines.expect(0).events();
+    assert_eq!(lines.len(), 3);
+    assert!(lines.iter().all(|line| line["error"]["code"] == "busy"), "{lines:?}");
     // Any single key may be a lock, whatever its name is.
     sidecar.request("DELETE /v1/kv/k").expect(404);
     sidecar.request(&format!("PUT /v1/lease/{first}")).expect(200);

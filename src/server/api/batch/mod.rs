@@ -22,6 +22,7 @@ mod task;
 mod window;
 
 pub(super) use job::BatchOptions;
+pub(crate) use window::stopped_as_late;
 
 use super::access::Access;
 use super::command::{CommandError, conclude};

@@ -118,7 +118,7 @@ impl Window {
 /// Returns the error that ends a batch after a line was refused as late. The lines behind it are
 /// just as old, but after a few seconds the node could no longer tell.
 #[cold]
-fn stopped_as_late() -> Failure {
+pub(crate) fn stopped_as_late() -> Failure {
     Failure::new(
         Code::UnknownOutcome,
         "the batch may have been delayed for longer than the cluster keeps request ids, so the \

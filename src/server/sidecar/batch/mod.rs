@@ -8,16 +8,18 @@
 //! the next to be written. So does a large read whose response could not be kept until then.
 
 mod input;
+pub(super) mod lateness;
 
-use super::budget::Prepaid;
 use super::cluster::Cluster;
 use super::data::{Answer, DataCall};
 use super::keys;
 use super::limiter::RequestLimiter;
 use super::lists::Listing;
-use super::locks::LockRequest;
 use super::node_query::run_batch_line;
+use super::streams::{self, Context};
+use super::waits::WaitPermits;
 use crate::api::batch::job::{BatchOptions, Job};
+use crate::api::batch::stopped_as_late;
 use crate::api::command::CommandError;
 use crate::api::list::pages::ListPrinter;
 use crate::api::{send, send_all};
@@ -27,15 +29,16 @@ use crate::tenants::memory::{Account, ResponseBuffer, SMALL_BYTES, STALL_MAX};
 use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use input::{Input, Line};
+use lateness::Lateness;
 use paxos_ssh_client::TIMEOUT_MAX;
 use paxos_ssh_interface::command::show::answer::{LineId, write_line};
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::ParsedCommand;
-use paxos_ssh_interface::command::words::recipe::Recipe;
+use paxos_ssh_interface::command::words::recipe::{LockPlan, Recipe};
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::log::warn;
-use paxos_ssh_interface::wire::client_request::Scan;
-use paxos_ssh_interface::wire::error::{Code, Failure};
+use paxos_ssh_interface::wire::client_request::{LeaseId, Scan};
+use paxos_ssh_interface::wire::error::{Code, Failure, Reason};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, mpsc};
@@ -47,11 +50,13 @@ const WINDOW_MAX: usize = 64;
 const BACKLOG_BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct Batch<'a> {
-    pub(super) cluster: &'a Cluster,
-    pub(super) limiter: &'a RequestLimiter,
+    pub(super) cluster: &'a Arc<Cluster>,
+    pub(super) limiter: &'a Arc<RequestLimiter>,
+    pub(super) waits: &'a WaitPermits,
     pub(super) output: &'a Output,
     /// The memory of the responses to deferred lines, until the client has read them.
     pub(super) unread: &'a Arc<Account>,
+    pub(super) lateness: &'a Lateness,
 }
 
 /// What remains to be done for a line when its turn comes.
@@ -85,6 +90,9 @@ impl Batch<'_> {
             let permit = window.acquire().await.ok()?;
             backlog.wait_for_capacity().await;
             let line = input.next().await.transpose()?;
+            if self.lateness.is_late() {
+                return None;
+            }
             let input = line.is_ok().then_some(input);
             Some(((line, permit), input))
         });
@@ -119,6 +127,7 @@ impl Batch<'_> {
             Ok(failure)
         };
         let ((), failure) = tokio::try_join!(running, writing)?;
+        let failure = failure.or_else(|| self.lateness.is_late().then(stopped_as_late));
         failure.map_or(Ok(0), |failure| Err(failure.into()))
     }
 
@@ -134,6 +143,9 @@ impl Batch<'_> {
             _ => return Turn::Run(Box::new(line)),
         };
         let result = self.call(data, timeout).await;
+        if let Err(Failure { reason: Some(Reason::Late), .. }) = &result {
+            self.lateness.set_late();
+        }
         let is_large = matches!(result, Ok((_, Some(_))));
         let fits = self.limiter.budget.relayed.has_capacity();
         // A read can be repeated. The response to a write may exceed this batch's share instead.
@@ -183,29 +195,51 @@ impl Batch<'_> {
             }
         };
         let timeout = command.timeout;
-        match &command.verb {
-            Verb::Data(data) => match data.listing() {
-                Some(scan) => return self.list(&id, scan, timeout).await,
-                None => respond(self.call(data, timeout).await).await?,
-            },
-            Verb::Recipe(Recipe::Take(plan, lease), _) => {
-                let client = Prepaid(self.cluster, timeout.min(TIMEOUT_MAX));
-                let mut request = LockRequest::new(self.cluster, Tenant::default(), plan, *lease);
-                let taken = request.take(&client, std::future::pending()).await;
-                let taken = taken.expect("the future for a client that has gone never completes");
-                respond(taken.map(|()| (request.entry.shown(), None))).await?;
-                request.finish(&client).await;
+        let response = match &command.verb {
+            Verb::Data(data) => {
+                return match data.listing() {
+                    Some(scan) => self.list(&id, scan, timeout).await,
+                    None => respond(self.call(data, timeout).await).await.map(|()| None),
+                };
             }
-            _ => match self.at_node(&id, &command).await {
-                Ok(response) => self.write(self.unread.hold_in_chunks(&response), backlog).await?,
-                Err(failure) => respond(Err(failure)).await?,
-            },
+            Verb::Recipe(Recipe::Take(plan, lease), _) => {
+                self.take_lock(&id, plan, *lease, timeout).await
+            }
+            _ => self.at_node(&id, &command).await,
+        };
+        match response {
+            Ok(response) => self.write(self.unread.hold_in_chunks(&response), backlog).await?,
+            Err(failure) => respond(Err(failure)).await?,
         }
         Ok(None)
     }
 
+    /// Waits for a lock, with a permit for a long-running request. If the batch ends meanwhile, the
+    /// request leaves the lock's queue.
+    async fn take_lock(
+        &self,
+        id: &LineId,
+        plan: &LockPlan,
+        lease: LeaseId,
+        timeout: Duration,
+    ) -> Result<Bytes, Failure> {
+        let context = Context {
+            cluster: Arc::clone(self.cluster),
+            limiter: Arc::clone(self.limiter),
+            unread: Arc::clone(self.unread),
+            timeout: timeout.min(TIMEOUT_MAX),
+            _permit: Some(self.waits.try_enter(&Tenant::default())?),
+        };
+        let chunks = streams::take_lock_in_task(context, plan.clone(), lease).await?;
+        // The start of a line replaces the opening brace of the response.
+        let mut response = id.json_start().into_bytes();
+        response.extend(chunks.iter().flat_map(|chunk| chunk.iter().copied()).skip(1));
+        Ok(Bytes::from(response))
+    }
+
     /// Runs a command such as `status` at a node.
     async fn at_node(&self, id: &LineId, command: &ParsedCommand) -> Result<Bytes, Failure> {
+        let _permit = self.limiter.wait_for_line(command.timeout / 2).await?;
         let shows_keys = command.verb.accesses_data();
         if shows_keys {
             keys::sync_revision_floor(self.cluster, command.timeout).await?;
@@ -225,7 +259,13 @@ impl Batch<'_> {
         scan: &Scan,
         timeout: Duration,
     ) -> Result<Option<Failure>, Gone> {
-        let Batch { cluster, limiter, output, unread } = *self;
+        let Batch { cluster, limiter, output, unread, .. } = *self;
+        let _permit = match limiter.wait_for_line(timeout / 2).await {
+            Ok(permit) => permit,
+            Err(busy) => {
+                return send_all(output, render(id, Err(busy), unread)).await.map(|()| None);
+            }
+        };
         let timeout = timeout.min(TIMEOUT_MAX);
         let listing = Listing { cluster, budget: &limiter.budget, unread, timeout };
         let mut printer = ListPrinter::in_batch(id);

@@ -145,7 +145,8 @@ fn announces_role(event: &Event, node: &Node<impl World>) -> bool {
 /// the log has removed does not count, because an unsafe recovery may have left it running.
 fn has_newer_members(id: NodeId, peer: &PeerHistory, node: &Node<impl World>) -> bool {
     let Some(((announced, _), newest)) = peer.announced.zip(node.newest()) else { return false };
-    let is_removed = || node.is_member(id) && newest.member(id).is_none();
+    let is_removed =
+        || newest.removed().contains(&id) || (node.is_member(id) && newest.member(id).is_none());
     announced > newest.number
         && peer.stopped_at.is_none()
         && !is_removed()
@@ -515,7 +516,9 @@ impl Histories {
             if is_urgent || is_linked {
                 request(*id, peer, node, network);
             }
-            is_urgent || is_linked || node.is_member(*id) || has_newer_members(*id, peer, node)
+            // A stranger that differs stops counting when it goes away.
+            let is_unchecked = !peer.is_excluded() && has_newer_members(*id, peer, node);
+            is_urgent || is_linked || node.is_member(*id) || is_unchecked
         });
         let is_open = is_undecided || self.standing == Standing::Outdated;
         if is_open || self.newer_peers(node).next().is_some() {

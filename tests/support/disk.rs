@@ -141,6 +141,11 @@ pub trait Faults: Send + Sync + 'static {
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
         Kernel.sync_directory(directory)
     }
+
+    /// Returns the free space, if it is known.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Returns real file storage with these faults injected.
@@ -185,6 +190,10 @@ impl<F: Faults> Storage for FaultyStorage<F> {
 
     fn sync_directory(&self, directory: &Path) -> io::Result<()> {
         self.0.sync_directory(directory)
+    }
+
+    fn free_bytes(&self, _: &Path) -> Option<u64> {
+        self.0.free_bytes()
     }
 
     fn seed(&self) -> u64 {

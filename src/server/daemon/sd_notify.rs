@@ -294,6 +294,10 @@ impl Storage for ObservedDisk {
         self.disk.rename_durably(directory, from, to)
     }
 
+    fn free_bytes(&self, directory: &Path) -> Option<u64> {
+        self.disk.free_bytes(directory)
+    }
+
     fn seed(&self) -> u64 {
         self.disk.seed()
     }

@@ -76,6 +76,11 @@ pub trait Storage: Send + Sync + 'static {
         self.sync_directory(directory).map_err(RenameError::Uncertain)
     }
 
+    /// Returns the free space for files in `directory`, or `None` if it is unknown.
+    fn free_bytes(&self, _directory: &Path) -> Option<u64> {
+        None
+    }
+
     /// Returns a random seed for a new log file. The log fills each new file with a pattern derived
     /// from the seed, and later overwrites the pattern with records. If a record still contains
     /// part of the pattern, the record was only partly written. The seed must be unpredictable, so
@@ -191,6 +196,11 @@ impl Storage for Kernel {
         let directory = File::open(directory).map_err(RenameError::NotRenamed)?;
         self.rename(from, to).map_err(RenameError::of_rename)?;
         directory.sync_all().map_err(RenameError::Uncertain)
+    }
+
+    fn free_bytes(&self, directory: &Path) -> Option<u64> {
+        let found = rustix::fs::statvfs(directory).ok()?;
+        Some(found.f_bavail.saturating_mul(found.f_frsize))
     }
 
     fn seed(&self) -> u64 {

@@ -12,6 +12,7 @@
 
 use super::Snapshot;
 use super::backup::SnapshotStream;
+use super::file::bytes_min;
 use super::folder::{SnapshotFolder, failed};
 use super::reader::SnapshotError;
 use crate::disk::files::Handle;
@@ -26,6 +27,9 @@ const PREFIX: &str = "set-aside-";
 
 /// The name of the log's directory, which is next to the snapshot directory.
 const LOG: &str = "log";
+
+/// A copy is made only if the disk has space for it, for a peer's snapshot, and for this much log.
+const SPARE_BYTES: u64 = 64 << 20;
 
 /// What the node wants to be done with the copy.
 #[derive(Debug)]
@@ -67,7 +71,8 @@ pub(super) fn remove(folder: &SnapshotFolder) {
 /// A copy that is being written.
 pub(super) struct SetAsideWriter {
     seconds: u64,
-    has_store: bool,
+    /// About the size of a snapshot, if the node has a store.
+    store_bytes: Option<u64>,
     stream: SnapshotStream,
     file: Option<Arc<dyn Handle>>,
     written: u64,
@@ -75,23 +80,39 @@ pub(super) struct SetAsideWriter {
 
 impl SetAsideWriter {
     pub(super) fn new(snapshot: Snapshot, time: Duration) -> SetAsideWriter {
-        let has_store = snapshot.store.is_some();
+        let store_bytes = snapshot.store.as_ref().map(bytes_min);
         let stream = SnapshotStream::new(snapshot).taken_at(UNIX_EPOCH + time);
-        SetAsideWriter { seconds: time.as_secs(), has_store, stream, file: None, written: 0 }
+        SetAsideWriter { seconds: time.as_secs(), store_bytes, stream, file: None, written: 0 }
     }
 
     fn name(&self, extension: &str) -> String {
         format!("{PREFIX}{}.{extension}", self.seconds)
     }
 
-    /// Writes the next chunk, and returns whether the copy is complete and durable.
+    /// Removes the remains of failed attempts, and checks that the copy will not fill the disk.
+    fn prepare(&self, folder: &SnapshotFolder) -> Result<(), SnapshotError> {
+        for (path, _) in files(folder)? {
+            if path.extension().is_some_and(|extension| extension == "part") {
+                folder.remove(&path);
+            }
+        }
+        let needed = self.store_bytes.unwrap_or(0).saturating_mul(2) + SPARE_BYTES;
+        if folder.storage.free_bytes(&folder.directory).is_some_and(|free| free < needed) {
+            let error = io::Error::from(io::ErrorKind::StorageFull);
+            return Err(failed("find space for a copy in", &folder.directory)(error));
+        }
+        Ok(())
+    }
+
+    /// Writes the next chunk, and returns whether the copy is complete and durable. Only then is an
+    /// earlier copy removed.
     pub(super) fn step(&mut self, folder: &SnapshotFolder) -> Result<bool, SnapshotError> {
         let part_name = self.name("part");
         let part = folder.directory.join(&part_name);
         let file = match &self.file {
             Some(file) => file,
             None => {
-                remove(folder);
+                self.prepare(folder)?;
                 self.file.insert(folder.create(&part_name)?)
             }
         };
@@ -108,8 +129,12 @@ impl SetAsideWriter {
         let path = folder.directory.join(self.name("backup"));
         let renamed = folder.storage.rename_durably(&folder.directory, &part, &path);
         renamed.map_err(|error| failed("rename a file to", &path)(error.into()))?;
+        let is_earlier = |(_, time): &(PathBuf, Duration)| time.as_secs() != self.seconds;
+        files(folder)?.into_iter().filter(is_earlier).for_each(|(path, _)| folder.remove(&path));
+        let synced = folder.storage.sync_directory(&folder.directory);
+        synced.map_err(failed("sync", &folder.directory))?;
         warn!(
-            path = %path.display(), has_store = self.has_store,
+            path = %path.display(), has_store = self.store_bytes.is_some(),
             "this node was too far behind to compare its history with its peers', so it has set \
              its log and store aside before catching up; that matters only if a disk was rolled \
              back"

@@ -206,6 +206,7 @@ impl NodeSnapshots {
     ) {
         let now = node.now();
         self.follow_role(node);
+        self.set_aside.observe_progress(node, network);
         self.set_aside.tick(log.has_space(), node, &mut *self.disk);
         let received = self.transfer.progress().map(|progress| progress.received_bytes);
         if self.changes.drop_for_download(received, node, &mut *self.disk) {

@@ -3,7 +3,10 @@
 
 use crate::disk::snapshots::Snapshots;
 use crate::disk::snapshots::set_aside::SetAsideRequest;
+use crate::node::health::lag::newest_chosen;
+use crate::node::state::network::Network;
 use crate::node::state::node::Node;
+use crate::node::state::peers::Peers;
 use crate::node::state::world::World;
 use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_interface::log::warn;
@@ -23,6 +26,9 @@ pub(super) struct SetAside {
     writing: Option<Slot>,
     /// When the last attempt failed, and why.
     failure: Option<(Duration, String)>,
+    /// Whether the node has not caught up since it made the copy. All its later data is then from
+    /// its peers, and must not replace the copy.
+    is_catching_up: bool,
     /// The node's data up to this slot needs no new copy.
     pub(super) covered: Slot,
 }
@@ -39,22 +45,47 @@ impl SetAside {
         if self.writing.is_some() || is_early || slot < node.history.last() {
             return;
         }
+        if self.is_catching_up {
+            self.covered = slot;
+            return;
+        }
         let Some(snapshot) = node.applied.snapshot_or_head() else { return };
         let request = SetAsideRequest::Write(Box::new(snapshot), node.wall());
         if !planted!(NothingSetAside) && disk.set_aside(request) {
             (self.writing, self.made_at) = (Some(slot), Some(node.wall()));
         } else {
-            self.covered = slot;
+            self.finish(slot);
+        }
+    }
+
+    fn finish(&mut self, slot: Slot) {
+        self.covered = self.covered.max(slot);
+        self.is_catching_up = true;
+    }
+
+    /// Notices when the node has caught up with a leader.
+    pub(super) fn observe_progress(
+        &mut self,
+        node: &Node<impl World>,
+        network: &Network<impl Peers>,
+    ) {
+        if self.is_catching_up
+            && let Some(replica) = node.replica()
+        {
+            let status = replica.status();
+            self.is_catching_up =
+                status.leader.is_none() || status.chosen < newest_chosen(&status, network);
         }
     }
 
     pub(super) fn ended(&mut self, result: Result<(), String>, now: Duration) {
         let Some(slot) = self.writing.take() else { return };
         self.failure = result.err().map(|why| (now, why));
-        match &self.failure {
-            Some((_, why)) => warn!(why, "cannot set the log and store aside; retrying"),
-            None => self.covered = self.covered.max(slot),
+        if let Some((_, why)) = &self.failure {
+            warn!(why, "cannot set the log and store aside; retrying");
+            return;
         }
+        self.finish(slot);
     }
 
     /// Removes the copy if it has expired, or if the log needs the space.

@@ -6,6 +6,7 @@
 
 mod installing;
 mod rebuild;
+mod set_aside;
 mod taking;
 mod transfer;
 mod views;
@@ -75,6 +76,8 @@ struct StorageRequests {
     kept_from: Vec<Slot>,
     /// Whether the node has removed the log and store that it had set aside before it started.
     is_copy_removed: bool,
+    /// How often the node has set its log and store aside.
+    copies: usize,
 }
 
 /// Snapshot storage that only records the node's requests.
@@ -98,9 +101,13 @@ impl Snapshots for FakeStorage {
         self.0.lock().unwrap().kept_from.push(slot);
     }
 
-    /// Records a removal. A copy needs no event, because there are no files.
+    /// Records the request. A copy needs no event, because there are no files.
     fn set_aside(&mut self, request: SetAsideRequest) -> bool {
-        self.0.lock().unwrap().is_copy_removed |= matches!(request, SetAsideRequest::Remove);
+        let mut requests = self.0.lock().unwrap();
+        match request {
+            SetAsideRequest::Write(..) => requests.copies += 1,
+            SetAsideRequest::Remove => requests.is_copy_removed = true,
+        }
         false
     }
 

@@ -4,7 +4,7 @@
 //! the test delivers them. A snapshot counts as written once the test calls `finish_snapshot`. A
 //! witness is a node that votes but has no store (no copy of the data).
 
-use super::{ClusterLog, DIGEST, LEADER, ME, MINUTE, Node, PEER, SECOND, WITNESS, put, start_node};
+use super::{ClusterLog, DIGEST, LEADER, ME, Node, PEER, SECOND, WITNESS, put};
 use bytes::Bytes;
 use paxos_ssh_core::paxos::ballot::Slot;
 use paxos_ssh_core::paxos::message::Payload;
@@ -215,13 +215,4 @@ fn a_snapshot_digest_that_differs_from_a_peers_is_reported() {
     assert!(!node.status_reason().contains("differs"), "{}", node.status_reason());
     report_digest(&mut node, LEADER, DIGEST + 1);
     assert!(node.status_reason().contains("the store of this node differs from that of n2"));
-}
-
-#[test]
-fn data_that_was_set_aside_is_removed_after_seven_days() {
-    let (mut node, _) = start_node();
-    for (time, is_removed) in [(7 * 24 * 60 * MINUTE - SECOND, false), (SECOND, true)] {
-        node.advance(time);
-        assert_eq!(node.storage.0.lock().unwrap().is_copy_removed, is_removed);
-    }
 }

@@ -99,5 +99,25 @@ fn only_a_full_disk_lets_the_node_go_on_without_a_copy() {
         let events = node.run_worker();
         let may_go_on = matches!(events[..], [SnapshotEvent::SetAside(Ok(()))]);
         assert_eq!(may_go_on, errno == Errno::NOSPC, "{events:?}");
+        let has_earlier_copy = node.file_names().iter().any(|name| name == "set-aside-100.backup");
+        assert_eq!(has_earlier_copy, errno == Errno::IO);
     }
+}
+
+/// A disk on which writes succeed, but which has little free space.
+struct NearlyFull;
+
+impl Faults for NearlyFull {
+    fn free_bytes(&self) -> Option<u64> {
+        Some(1 << 20)
+    }
+}
+
+#[test]
+fn no_copy_is_begun_on_a_disk_that_is_nearly_full() {
+    let mut node = SnapshotNode::on_disk(faulty(Arc::new(NearlyFull)));
+    node.snapshots.set_aside(request(&StoreFixture::new(), 100));
+    let events = node.run_worker();
+    assert!(matches!(events[..], [SnapshotEvent::SetAside(Ok(()))]), "{events:?}");
+    assert!(node.file_names().is_empty());
 }

@@ -277,7 +277,7 @@ class Requests:
                 self.client._fail_over(node)
                 if tries <= 0 and not self.client._closed:
                     raise unknown or error
-            except (LocalError, Closed) as error:
+            except Error as error:
                 raise unknown or error
 
 

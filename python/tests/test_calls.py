@@ -98,6 +98,21 @@ def test_export_and_import(either: Client, key: str) -> None:
     assert either.import_lines(saved) == 1 and either.get(f"{key}/a").value == b"\xff\n"
 
 
+@pytest.mark.parametrize("later", [paxos.NoSpace, paxos.Denied, paxos.NoQuorum, paxos.NotFound,
+                                   paxos.LocalError, paxos.Closed, paxos.Error])
+def test_a_later_attempt_does_not_hide_that_an_import_may_have_written(
+        client: Client, later: type[paxos.Error], monkeypatch: pytest.MonkeyPatch) -> None:
+    attempts: list[None] = []
+
+    async def fail(*_arguments: object) -> None:
+        attempts.append(None)
+        raise later("refused") if attempts[1:] else paxos.UnknownOutcome("partly written")
+
+    monkeypatch.setattr("paxos._requests.Requests.all_lines", fail)
+    with pytest.raises(paxos.UnknownOutcome, match="partly written"):
+        client.import_lines(b'{"key":"k","value":"v"}\n')
+
+
 def test_history(either: Client, key: str) -> None:
     first = either.put(f"{key}/a", b"\xff")
     either.delete_prefix(key)

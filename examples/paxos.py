@@ -174,6 +174,7 @@ class SessionExpired(NoQuorum):
 
 class Incomplete(UnknownOutcome):
     """A frame has only part of a transaction's results. The `txn` command can fetch the rest."""
+    may_have_written = True
 
 
 class CertificateLapsed(Denied):
@@ -780,8 +781,10 @@ class ResultDecoder:
             if self._bytes < RESULTS_BYTES_MAX:
                 return {"ok": True, "succeeded": succeeded, "revision": revision,
                         "results": decoded}
-        raise Incomplete(f"the transaction ran at revision {revision}, but not all of its results "
-                         "have arrived", "repeat the call with its request_id")
+        error = Incomplete(f"the transaction ran at revision {revision}, but not all of its "
+                           "results have arrived", "repeat the call with its request_id")
+        error.may_have_written = results is None or has_written(decoded)
+        raise error
 
     def _results(self, txn: Sequence[Any], succeeded: bool, results: Any) -> list[Fields]:
         self._bytes += RESULT_OVERHEAD * len(results)
@@ -809,6 +812,11 @@ class ResultDecoder:
         return {**text_field("key", key), **(text_field("value", value) if has_value else {}),
                 "revision": revision, "create_revision": create_revision, "version": version,
                 **({} if lease is None else {"lease": lease_text(lease)})}
+
+
+def has_written(results: Sequence[Fields]) -> bool:
+    return any(it["op"] == "put" or it.get("deleted") or has_written(it.get("results", ()))
+               for it in results)
 
 
 def text_field(name: str, data: bytes) -> Fields:
@@ -3339,7 +3347,8 @@ class Call:
             self._client._hedge_debt = max(self._client._hedge_debt - 1, 0)
         if isinstance(error, Incomplete):
             # Repeat the request as a command. Its request id keeps it from being applied again.
-            self._lane, self._current, self._due, self._unknown = None, None, 0.0, error
+            self._lane, self._current, self._due = None, None, 0.0
+            self._unknown = error if error.may_have_written else None
             self._deadline = time.monotonic() + self._client.timeout
             return
         if self._client._is_local:
@@ -3350,6 +3359,10 @@ class Call:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
         self._client._dials.record(node, error)
         is_refusal = isinstance(error, (SessionExpired, Denied, NoSpace, LocalError, Closed))
+        # A command has other limits than a frame, so its refusal does not prove that an earlier
+        # frame was refused too.
+        if self._unknown and self._request.frame and not self._lane:
+            is_refusal |= error.code in ("usage", "too_large")
         if not (isinstance(error, RETRIED) or is_refusal):
             error._follows_attempt = bool(self._alive or self._error)
             raise error

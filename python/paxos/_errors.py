@@ -133,6 +133,7 @@ class SessionExpired(NoQuorum):
 
 class Incomplete(UnknownOutcome):
     """A frame has only part of a transaction's results. The `txn` command can fetch the rest."""
+    may_have_written = True
 
 
 class CertificateLapsed(Denied):

@@ -389,7 +389,8 @@ class Call:
             self._client._hedge_debt = max(self._client._hedge_debt - 1, 0)
         if isinstance(error, Incomplete):
             # Repeat the request as a command. Its request id keeps it from being applied again.
-            self._lane, self._current, self._due, self._unknown = None, None, 0.0, error
+            self._lane, self._current, self._due = None, None, 0.0
+            self._unknown = error if error.may_have_written else None
             self._deadline = time.monotonic() + self._client.timeout
             return
         if self._client._is_local:
@@ -400,6 +401,10 @@ class Call:
         """Raises `error` if it is definite. Otherwise, decides whether to make another attempt."""
         self._client._dials.record(node, error)
         is_refusal = isinstance(error, (SessionExpired, Denied, NoSpace, LocalError, Closed))
+        # A command has other limits than a frame, so its refusal does not prove that an earlier
+        # frame was refused too.
+        if self._unknown and self._request.frame and not self._lane:
+            is_refusal |= error.code in ("usage", "too_large")
         if not (isinstance(error, RETRIED) or is_refusal):
             error._follows_attempt = bool(self._alive or self._error)
             raise error

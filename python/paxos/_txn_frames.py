@@ -146,8 +146,10 @@ class ResultDecoder:
             if self._bytes < RESULTS_BYTES_MAX:
                 return {"ok": True, "succeeded": succeeded, "revision": revision,
                         "results": decoded}
-        raise Incomplete(f"the transaction ran at revision {revision}, but not all of its results "
-                         "have arrived", "repeat the call with its request_id")
+        error = Incomplete(f"the transaction ran at revision {revision}, but not all of its "
+                           "results have arrived", "repeat the call with its request_id")
+        error.may_have_written = results is None or has_written(decoded)
+        raise error
 
     def _results(self, txn: Sequence[Any], succeeded: bool, results: Any) -> list[Fields]:
         self._bytes += RESULT_OVERHEAD * len(results)
@@ -175,6 +177,11 @@ class ResultDecoder:
         return {**text_field("key", key), **(text_field("value", value) if has_value else {}),
                 "revision": revision, "create_revision": create_revision, "version": version,
                 **({} if lease is None else {"lease": lease_text(lease)})}
+
+
+def has_written(results: Sequence[Fields]) -> bool:
+    return any(it["op"] == "put" or it.get("deleted") or has_written(it.get("results", ()))
+               for it in results)
 
 
 def text_field(name: str, data: bytes) -> Fields:

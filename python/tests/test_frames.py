@@ -194,6 +194,22 @@ def test_results_that_exceed_a_frame_are_complete(either: Client, key: str) -> N
     either.compact(result["revision"])
 
 
+def test_a_refused_command_does_not_hide_that_the_frame_was_applied(either: Client,
+                                                                   key: str) -> None:
+    for number in range(5):
+        either.put(f"{key}/{number}", b"v" * (1 << 20))
+    # The results do not fit in a frame, and the escaped text does not fit in a command.
+    text = "é" * 600_000
+    with pytest.raises(paxos.UnknownOutcome, match="ran at revision"):
+        either.txn(then=[Op.put(key, text), Op.list(f"{key}/")])
+    assert either.get(key).value == text.encode()
+    # If the transaction has written nothing, the command's error is the truth.
+    with pytest.raises(paxos.Error) as caught:
+        either.txn(then=[Op.list(f"{key}/")], otherwise=[Op.put(key, text)])
+    assert caught.value.code == "too_large"
+    either.compact(either.delete_prefix(key))
+
+
 def test_many_watches_need_one_process(client: Client, key: str) -> None:
     before = ssh_children()
     watches = [client.watch(key) for _ in range(100)]

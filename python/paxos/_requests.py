@@ -186,7 +186,9 @@ class Requests:
         return await self._write(request, request_id or random_id())
 
     async def _write(self, request: Request, request_id: str) -> Fields:
-        request.request_id = str(request_id)
+        request.request_id = text = str(request_id)
+        if " " in text or not text.isprintable():
+            request.frame = None  # Only a command checks the id, and any retry may be a command.
         try:
             return await self.call(request, UnknownOutcome)
         except UnknownOutcome as error:

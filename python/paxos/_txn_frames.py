@@ -21,6 +21,9 @@ RELATIONS = {"=": "Equal", "==": "Equal", "!=": "NotEqual", "<": "Less", ">": "G
 COMPARED_NUMBERS = {"revision": "Revision", "create_revision": "CreateRevision",
                     "version": "Version"}
 
+# The node's limit for nested transactions. A much deeper frame would make it close the link.
+TXN_DEPTH_MAX = 16
+
 # A node cuts results off at this size. It counts these overheads for each result and each item.
 RESULTS_BYTES_MAX, RESULT_OVERHEAD, ITEM_OVERHEAD = 4 << 20, 16, 48
 
@@ -50,12 +53,16 @@ def range_read(keys: Fields, after: bytes | None = None, revision: int | None = 
     return {"Get": (keys, after, revision, limit, detail, "Key", False, (0, U64_MAX), (0, U64_MAX))}
 
 
-def encode_txn(compares: Any, then: Any, otherwise: Any) -> Sequence[Any]:
+def encode_txn(compares: Any, then: Any, otherwise: Any, depth: int = 0) -> Sequence[Any]:
+    def operation(fields: Fields) -> object:
+        return encode_operation(fields, depth)
+
+    integer(depth, 0, TXN_DEPTH_MAX)
     if not all(isinstance(part, (list, tuple)) for part in (compares, then, otherwise)):
         raise TypeError("not a list")
     return ([encode_all(one, encode_compare) for it in compares for one in single_comparisons(it)],
-            [encode_all(one, encode_operation) for one in then],
-            [encode_all(one, encode_operation) for one in otherwise])
+            [encode_all(one, operation) for one in then],
+            [encode_all(one, operation) for one in otherwise])
 
 
 def encode_all(given: object, encode: Callable[[Fields], object]) -> object:
@@ -107,10 +114,11 @@ def encode_compare(fields: Fields) -> object:
     return keys, relation, {"Lease": 0 if lease == "0" else lease_number(lease)}
 
 
-def encode_operation(fields: Fields) -> object:
+def encode_operation(fields: Fields, depth: int) -> object:
     name = fields.pop("op")
     if name == "txn":
-        return {"Txn": encode_txn(*(fields.pop(part, ()) for part in ("if", "then", "else")))}
+        compares, then, otherwise = (fields.pop(part, ()) for part in ("if", "then", "else"))
+        return {"Txn": encode_txn(compares, then, otherwise, depth + 1)}
     keys = pop_keys(fields)
     if name == "put":
         if (value := pop_bytes(fields, "value")) is None:

@@ -210,6 +210,24 @@ def test_a_refused_command_does_not_hide_that_the_frame_was_applied(either: Clie
     either.compact(either.delete_prefix(key))
 
 
+def test_a_transaction_far_too_deep_does_not_close_the_link(client: Client, key: str) -> None:
+    client.count(key)
+    links, operations = dict(client._links), [Op.put(key, "v")]
+    for _ in range(40):
+        operations = [Op.txn(then=operations)]
+    with pytest.raises(paxos.Error) as caught:
+        client.txn(then=operations)
+    assert caught.value.code in ("usage", "too_large")
+    assert client.count(key) == 0 and client._links == links
+
+
+@pytest.mark.parametrize("request_id", ["order 17", "order\n17", "order\xa017"])
+def test_a_request_id_with_whitespace_is_refused(client: Client, key: str, request_id: str) -> None:
+    with pytest.raises(paxos.Error) as caught:
+        client.put(key, "v", request_id)
+    assert caught.value.code == "usage" and client.count(key) == 0
+
+
 def test_many_watches_need_one_process(client: Client, key: str) -> None:
     before = ssh_children()
     watches = [client.watch(key) for _ in range(100)]

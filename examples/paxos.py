@@ -2192,7 +2192,12 @@ class Link:
 
     def lacks_frames(self) -> bool:
         """Returns whether the link has failed because the server has no command for frames."""
-        return self.has_ended and not self.is_open and self.channel.status == USAGE_STATUS
+        channel = self.channel
+        # The status is always 0 if the application reaps its child processes itself. Output then
+        # shows that at least the login has succeeded.
+        may_be_usage = channel.status == 0 and channel.heard > channel.started
+        is_refused = channel.status == USAGE_STATUS or may_be_usage
+        return self.has_ended and not self.is_open and is_refused
 
     def failure(self, lost: type[Error]) -> Error:
         """Returns the exception for a request that got no response before the link ended."""

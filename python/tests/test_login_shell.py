@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import shutil
+import signal
 import subprocess
 from pathlib import Path
 from typing import Iterator
@@ -75,6 +76,16 @@ def test_keys_and_values_stay_text(cluster: Cluster, request: pytest.FixtureRequ
                 assert client.txn(then=[paxos.Op.delete(name)])
                 assert not next(view).items
         assert any(link.is_open for link in client._links.values()) == (route != "old host")
+
+
+@pytest.mark.parametrize("route", ["old host"])
+def test_an_old_host_serves_a_program_that_reaps_its_children(by_sshd: Path, key: str) -> None:
+    before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    try:
+        with paxos.Client(by_sshd, 10) as client:
+            assert client.put(key, "v") == client.get(key).revision
+    finally:
+        signal.signal(signal.SIGCHLD, before)
 
 
 def test_a_node_serves_frames_to_a_client_that_takes_it_for_a_host(cluster: Cluster,

@@ -5,11 +5,11 @@ use super::{ClusterKeys, KNOWN_HOSTS, KeysError, OPERATOR, has_left, own_lines};
 use paxos_ssh_interface::transport::client::SILENT_AFTER;
 use paxos_ssh_interface::transport::client::config_text::{ANY_NODE, Subject, escape_tokens};
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
-use paxos_ssh_interface::transport::pki::certify::{self, PublicKey};
+use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PublicKey};
 use paxos_ssh_interface::transport::pki::identity;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 /// How a node is reached, for the ssh_config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,18 +72,25 @@ impl ClusterKeys {
 
     /// Returns the revoked keys of nodes, including the keys that have been replaced.
     pub fn revoked_nodes(&self) -> Result<Vec<PublicKey>, KeysError> {
-        self.revoked_nodes_valid_after(UNIX_EPOCH)
+        self.revoked_nodes_where(|_, _| true)
     }
 
-    /// Returns the revoked keys for which a trusted CA has signed a node's certificate that expires
-    /// after `time`.
-    fn revoked_nodes_valid_after(&self, time: SystemTime) -> Result<Vec<PublicKey>, KeysError> {
+    /// Returns the revoked keys of nodes that clients would otherwise still accept.
+    fn revoked_nodes_with_valid_certificate(&self) -> Result<Vec<PublicKey>, KeysError> {
+        let now = SystemTime::now();
+        self.revoked_nodes_where(|role, it| {
+            has_listed_ca(&self.bundle, role, it) && has_left(it, now, Duration::ZERO)
+        })
+    }
+
+    fn revoked_nodes_where(
+        &self,
+        is_wanted: impl Fn(CaRole, &Certificate) -> bool,
+    ) -> Result<Vec<PublicKey>, KeysError> {
         let record = self.record()?;
-        let certificates = record.all().filter(|(subject, it)| {
-            subject.user().is_none()
-                && has_listed_ca(&self.bundle, subject.role(), it)
-                && has_left(it, time, Duration::ZERO)
-        });
+        let certificates = record
+            .all()
+            .filter(|(subject, it)| subject.user().is_none() && is_wanted(subject.role(), it));
         let keys = BTreeSet::from_iter(certificates.map(|(_, it)| it.public_key().clone()));
         Ok(keys.into_iter().map(PublicKey::from).filter(|key| self.revokes(key)).collect())
     }
@@ -105,7 +112,7 @@ impl ClusterKeys {
             let comment = certify::ca_comment(CaRole::Host, cluster);
             format!("@cert-authority *.{cluster}.paxos {} {comment}\n", line.trim_end())
         });
-        let revoked = self.revoked_nodes_valid_after(SystemTime::now())?.into_iter().map(|key| {
+        let revoked = self.revoked_nodes_with_valid_certificate()?.into_iter().map(|key| {
             let line = certify::public_line(&key);
             format!("@revoked *.{cluster}.paxos {}\n", line.trim_end())
         });

@@ -90,6 +90,17 @@ fn the_key_of_a_stopped_or_revoked_node_can_be_replaced() {
 }
 
 #[test]
+#[ignore = "long, so .ci/run runs it; see the_key_of_a_stopped_or_revoked_node_can_be_replaced"]
+fn a_revoked_node_holds_up_no_rotation_even_after_all_its_cas_are_gone() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    cluster.keys(&["revoke", "node3"]).expect(0);
+    for role in ["peer", "host", "peer"] {
+        cluster.keys(&["rotate", "--ca", role]).expect(0);
+    }
+}
+
+#[test]
 fn rotate_acts_only_on_the_keys_that_its_flags_select() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();

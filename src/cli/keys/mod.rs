@@ -91,6 +91,10 @@ pub(super) enum KeysVerb {
         words: NodeArgs,
         #[command(flatten)]
         people: PeopleArgs,
+        /// Renews the named users even if their CA has been replaced. Check their keys and
+        /// permissions first, because whoever has that CA's key may have chosen them
+        #[arg(long)]
+        recertify: bool,
         /// Deliver over the hosts' own sshd; always on, kept for compatibility
         #[arg(long)]
         over_host_ssh: bool,
@@ -318,7 +322,12 @@ pub(super) fn keys(
         KeysVerb::Revoke { what, reason, take_over, .. } => {
             command.revoke(what, reason, None, *take_over, &desired.people)
         }
-        KeysVerb::Renew { people, .. } => command.renew(names, people),
+        KeysVerb::Renew { people, recertify, .. } => {
+            if *recertify {
+                KeyManager::of(cluster).recertify(&people.request(&[]))?;
+            }
+            command.renew(names, people)
+        }
         KeysVerb::Schedule { people, into, replace, .. } => {
             schedule(cluster, people, into.as_deref(), *replace)
         }

@@ -57,7 +57,7 @@ impl PeopleArgs {
         people.chain(secrets).chain(folders).chain(files_in).collect()
     }
 
-    fn request(&self, nodes: &[String]) -> RenewalRequest {
+    pub(super) fn request(&self, nodes: &[String]) -> RenewalRequest {
         let PeopleArgs { people, secrets, folders, files_in } = self.clone();
         RenewalRequest { nodes: nodes.to_vec(), people, secrets, folders, files_in }
     }

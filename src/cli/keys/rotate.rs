@@ -11,6 +11,7 @@ use paxos_ssh_controller::apply::rotation::catch_up::HostsReport;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
 use paxos_ssh_controller::apply::rotation::delivery::DeliveryState;
 use paxos_ssh_controller::apply::rotation::rotate::{Goal, Rotated};
+use paxos_ssh_controller::apply::rotation::rotate_all::must_not_be_rotating_all;
 use paxos_ssh_controller::apply::runs::operation::Operation;
 use paxos_ssh_controller::facts::cluster::StepCallback;
 use paxos_ssh_controller::keys::ca_stages::Phase;
@@ -64,6 +65,9 @@ struct Rotation {
 
 impl KeysCommand<'_> {
     pub(super) fn rotate_what(self, what: &RotationArgs, goal: Goal) -> Result<Reply, Failure> {
+        if what.ca.is_some() {
+            must_not_be_rotating_all(&self.cluster.existing_keys()?)?;
+        }
         match what {
             RotationArgs { ca: Some(role), .. } => self.rotate(*role, goal),
             RotationArgs { node: Some(node), .. } => self.rotate_node(node),

@@ -122,7 +122,11 @@ impl Advise for KeysError {
             Self::Rejected(name) => {
                 &ctl_hint!("issue a new one: {}", "keys issue {name} --role ROLE")
             }
-            Self::CaReplaced(name) => &ctl_hint!("renew it: {}", "keys renew --person {name}"),
+            Self::CaReplaced(name) => &ctl_hint!(
+                "check its key and permissions with {}, and then run: {}",
+                "keys list --all",
+                "keys renew --person {name} --recertify"
+            ),
             Self::Ambiguous(_) => "specify the serial number or the key file instead",
             Self::RevokedCa { role, .. } => &ctl_hint!("replace it: {}", "keys rotate --ca {role}"),
             Self::Locked { next, .. } | Self::RevokedKey { next, .. } => &decode(next),

@@ -55,7 +55,7 @@ pub struct IssuedPerson {
 pub struct Terms {
     pub grant: PersonGrant,
     pub lifetime: Duration,
-    /// The certified key, unless it is revoked.
+    /// The certified key, unless it is revoked, or only a CA that was replaced has certified it.
     pub key: Option<PublicKey>,
 }
 
@@ -97,7 +97,9 @@ impl ClusterKeys {
     pub fn terms_of(&self, name: &str) -> Result<Option<Terms>, KeysError> {
         let newest = self.newest_certificate(name)?.filter(|it| !self.revokes_holder(it));
         Ok(newest.and_then(|it| {
-            let key = Some(it.public_key().clone().into()).filter(|key| !self.revokes(key));
+            let is_listed = has_listed_ca(&self.bundle, CaRole::Operator, &it);
+            let key = Some(PublicKey::from(it.public_key().clone()));
+            let key = key.filter(|key| is_listed && !self.revokes(key));
             Some(Terms { grant: self.grant_of(&it)?, lifetime: chosen_lifetime(&it), key })
         }))
     }
@@ -349,13 +351,13 @@ impl Issuer {
 
     /// Renews a certificate that is due, expired or not from the current CA, keeping its
     /// permissions and lifetime. Returns whether it was renewed. Fails if the certificate is
-    /// missing or revoked.
+    /// missing or revoked, or from a CA that has been replaced, and so may have been stolen.
     pub(crate) fn renew_person_if_due(
         &self,
         name: &str,
         now: SystemTime,
     ) -> Result<bool, KeysError> {
-        let old = self.keys.renewable_certificate(name)?;
+        let old = self.keys.deliverable_certificate(name)?;
         if !is_valid_for(&old, now, left_when_due(name, &old)) {
             self.sign_again(name, &old, renewed(&old, now))?;
         } else if !self.keys.is_from_current_ca(CaRole::Operator, &old) {
@@ -365,6 +367,16 @@ impl Issuer {
             return Ok(false);
         }
         Ok(true)
+    }
+
+    /// Signs a person's certificate again if its CA has been replaced. Only an operator who has
+    /// checked the certificate may ask for this. Fails if it is missing or revoked.
+    pub(crate) fn recertify_person(&self, name: &str, now: SystemTime) -> Result<(), KeysError> {
+        let old = self.keys.renewable_certificate(name)?;
+        if has_listed_ca(&self.keys.bundle, CaRole::Operator, &old) {
+            return Ok(());
+        }
+        self.sign_again(name, &old, renewed(&old, now))
     }
 
     /// Renews a certificate with a new `lifetime`. Fails if it is missing or revoked.

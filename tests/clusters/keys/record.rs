@@ -242,9 +242,12 @@ fn the_commands_that_a_repair_prints_work_from_an_old_backup() {
     ctl(&cluster, "keys", "keys resume").expect(0);
     ctl(&cluster, "keys", "keys issue late --role write --write-to @late").expect(0);
     let output = ctl(&cluster, "backup", "keys repair --yes").expect(0).output();
-    for name in ["app", "late"] {
-        assert!(output.contains(&format!("--write-to {name}=")), "{output}");
-        ctl(&cluster, "backup", &format!("keys renew --write-to {name}=@{name}")).expect(0);
+    // The backup has never seen the second user, so the operator must confirm that certificate.
+    ctl(&cluster, "backup", "keys renew --person late --yes").expect(exit::BAD_SETTINGS);
+    for (name, flag) in [("app", ""), ("late", " --recertify")] {
+        let advice = format!("--write-to {name}={name}-credentials{flag}");
+        assert!(output.contains(&advice), "{output}");
+        ctl(&cluster, "backup", &format!("keys renew --write-to {name}=@{name}{flag}")).expect(0);
         assert_eq!(put(&cluster, name, "k"), 0);
     }
 }
@@ -273,12 +276,21 @@ fn replacing_all_keys_can_be_resumed_and_certifies_no_user_unasked() {
     copy(&cluster, "lost");
     ctl(&cluster, "lost", "keys issue hidden --role admin --write-to @hidden").expect(0);
 
+    // The lost copy also puts its own key under a name that a daily job renews.
+    sh(&cluster, "ssh-keygen -qt ed25519 -N '' -f thief").expect(0);
+    ctl(&cluster, "lost", "keys issue job --role admin --public-key @thief.pub").expect(0);
+    let run_job = || ctl(&cluster, "keys", "keys renew --person job --yes").code();
+    assert_eq!(run_job(), 0);
+
     // The lost copy may have a key that is waiting to become a CA.
     sh(&cluster, "ssh-keygen -qt ed25519 -N '' -f keys/root.new").expect(0);
     ctl(&cluster, "keys", "keys rotate --all --yes").expect(exit::BAD_SETTINGS);
     sh(&cluster, "rm keys/root.new keys/root.new.pub").expect(0);
     let plan = ctl(&cluster, "keys", "keys rotate --all --dry-run -o json");
-    assert_eq!(plan.expect(exit::CHANGES_PENDING).json()["holders"], json!(["hidden", "shop"]));
+    assert_eq!(
+        plan.expect(exit::CHANGES_PENDING).json()["holders"],
+        json!(["hidden", "job", "shop"])
+    );
     ctl(&cluster, "keys", "keys rotate --all").expect(exit::USAGE);
     assert_eq!(read(&cluster, "keys/bundle"), read(&cluster, "lost/bundle"));
 
@@ -292,8 +304,12 @@ fn replacing_all_keys_can_be_resumed_and_certifies_no_user_unasked() {
         });
     }
     assert!(cluster.path("keys/rotating-all").exists());
+    assert_ne!(run_job(), 0);
+    let output = ctl(&cluster, "keys", "keys rotate --ca host").expect(exit::BAD_SETTINGS).output();
+    assert!(output.contains("the rotation of all keys is unfinished"), "{output}");
     let output = ctl(&cluster, "keys", "keys resume").expect(0).output();
     assert!(output.contains("all keys are replaced"), "{output}");
+    assert_eq!(run_job(), exit::BAD_SETTINGS);
 
     assert_eq!(users(&list(&cluster, "keys")), ["operator", "sidecar@app"]);
     ctl(&cluster, "keys", "plan").expect(0);
@@ -312,4 +328,8 @@ fn replacing_all_keys_can_be_resumed_and_certifies_no_user_unasked() {
     assert_ne!(after.public_key(), before.public_key());
     assert_eq!(after.critical_options(), before.critical_options());
     assert_eq!(put(&cluster, "shop", "k"), 0);
+    // A new certificate does not take over the key that the lost copy has chosen.
+    ctl(&cluster, "keys", "keys issue job --role admin").expect(0);
+    let key = |file: &str| read(&cluster, file).split_whitespace().nth(1).unwrap().to_owned();
+    assert_ne!(key("keys/people/job.pub"), key("thief.pub"));
 }

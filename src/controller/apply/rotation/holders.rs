@@ -23,6 +23,8 @@ pub struct Holders {
     /// The users who log in with an authorized key instead of a certificate, and the external CAs,
     /// which are listed as `ca:NAME`. They need only `known_hosts`.
     uncertified: BTreeSet<String>,
+    /// Those of `certified` whom a repair does not certify again by itself.
+    unconfirmed: BTreeSet<String>,
     /// The sidecars that could not be updated.
     sidecars: BTreeSet<String>,
     /// Why these sidecars could not be updated.
@@ -38,6 +40,15 @@ impl Holders {
         self.certified.iter().chain(&self.uncertified).chain(&self.sidecars).collect()
     }
 
+    /// Notes the users who need `--recertify` once a repair has dropped the operator CA.
+    pub(super) fn note_unconfirmed(&mut self, keys: &ClusterKeys) -> Result<(), Failure> {
+        self.unconfirmed.clone_from(&self.certified);
+        for (name, _) in keys.valid_people(SystemTime::now())? {
+            self.unconfirmed.remove(&name);
+        }
+        Ok(())
+    }
+
     pub fn without_certificate(self) -> Holders {
         Holders { certified: BTreeSet::new(), ..self }
     }
@@ -47,11 +58,13 @@ impl Holders {
         let mut lines = Vec::new();
         let on_pods = cluster.topology.nodes.iter().any(|node| node.connection.pod().is_some());
         for name in &self.certified {
+            let flag = if self.unconfirmed.contains(name) { " --recertify" } else { "" };
             let folder = ctl_hint!(
                 "{name}: send the folder that this command writes: {}",
-                "keys renew --write-to {name}={name}-credentials"
+                "keys renew --write-to {name}={name}-credentials{flag}"
             );
-            let secret = ctl_hint!("or update its Secret: {}", "keys renew --secret {name}=SECRET");
+            let secret =
+                ctl_hint!("or update its Secret: {}", "keys renew --secret {name}=SECRET{flag}");
             lines.push(if on_pods { format!("{folder}\n    {secret}") } else { folder });
         }
         let known_hosts = cluster.keys_dir.join(KNOWN_HOSTS);

@@ -10,6 +10,7 @@
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
+use super::rotate_all::must_not_be_rotating_all;
 use super::sidecars::{self, Renewing};
 use crate::apply::credentials_folder::CredentialsFolder;
 use crate::apply::kubernetes::ApplicationSecret;
@@ -93,6 +94,11 @@ fn maybe_revoked(name: &str) -> Missed {
 fn renew_people(issuer: &Issuer, wanted: &RenewalRequest, missed: &mut Vec<Missed>) -> Vec<String> {
     let mut renewed = Vec::new();
     for name in wanted.people() {
+        // The new CA must not certify a key that the lost copy has put under this name.
+        if let Err(why) = must_not_be_rotating_all(issuer.keys()) {
+            missed.push(Missed { name: name.to_owned(), why });
+            continue;
+        }
         match issuer.renew_person_if_due(name, SystemTime::now()) {
             Ok(true) => renewed.push(name.to_owned()),
             Ok(false) => {}
@@ -117,6 +123,19 @@ impl ClusterKeys {
 }
 
 impl KeyManager<'_> {
+    /// Signs the requested people's certificates again if their CA has been replaced. A renewal
+    /// then records and delivers them.
+    pub fn recertify(&self, wanted: &RenewalRequest) -> Result<(), Failure> {
+        let names = Vec::from_iter(wanted.people());
+        let (issuer, report) = self.issuer_for(&names)?;
+        must_not_be_rotating_all(issuer.keys())?;
+        report.records.must_be_majority()?;
+        for name in names {
+            issuer.recertify_person(name, SystemTime::now())?;
+        }
+        Ok(())
+    }
+
     /// Renews the requested certificates, and the operator's certificate if it is due. Works even
     /// if all certificates have expired. Fails only if it cannot start or is interrupted; other
     /// errors go to [`Renewal::missed`].

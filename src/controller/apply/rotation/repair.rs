@@ -77,7 +77,11 @@ impl KeyManager<'_> {
         if let Some(role) = roles.find(|role| repair.trust.changes(*role)) {
             let keys = repair.trust.applied_to(issuer.keys());
             let records = self.cluster.read_records(&keys, &self.nodes_not_left_out(), &[]);
-            repair.holders = self.holders(&keys.with_certificates(records.texts())?, role)?;
+            let keys = keys.with_certificates(records.texts())?;
+            repair.holders = self.holders(&keys, role)?;
+            if repair.trust.changes(CaRole::Operator) {
+                repair.holders.note_unconfirmed(&keys)?;
+            }
         }
         Ok(repair)
     }

@@ -5,7 +5,7 @@
 //! revoked, so it can continue after an interruption at any point.
 //!
 //! The lost copy may have added certificates to the record. The new CAs therefore certify only the
-//! inventory's nodes and sidecars. A user gets a certificate when the operator names that user.
+//! inventory's nodes and sidecars. A user gets a certificate when the operator asks for it.
 
 use super::commands::{KeyManager, Signing};
 use super::rotate::already_rotating;
@@ -29,6 +29,15 @@ use std::time::SystemTime;
 
 const REASON: &str = "all keys were replaced";
 
+/// Fails while `keys rotate --all` is unfinished. Rotations then neither pause nor certify users.
+pub fn must_not_be_rotating_all(keys: &ClusterKeys) -> Result<(), Failure> {
+    if !keys.is_rotating_all() {
+        return Ok(());
+    }
+    let hint = ctl_hint!("finish it: {}", "keys resume");
+    Err(Failure::new(Code::BadSettings, "the rotation of all keys is unfinished", hint))
+}
+
 /// A user who has access before the rotation, and none afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedOut {
@@ -48,6 +57,8 @@ pub struct Replacement {
     /// The inventory's sidecars that were installed.
     sidecars: Vec<String>,
     pub users: Vec<LockedOut>,
+    /// Says who else loses access, and what else must be done to let users in again.
+    notes: Vec<String>,
 }
 
 impl Replacement {
@@ -93,16 +104,17 @@ impl Replacement {
             } else if *is_known {
                 ctl_hint!(
                     "gets new files from: {}",
-                    "keys renew --write-to {name}={name}-credentials"
+                    "keys renew --write-to {name}={name}-credentials --recertify"
                 )
             } else {
-                "was issued by another copy of the keys directory. Renew it only if you know \
-                 that the lost copy lacks this key; otherwise revoke the name"
+                "was issued by another copy of the keys directory. Renew it with --recertify only \
+                 if you know that the lost copy lacks this key; otherwise revoke the name"
                     .to_owned()
             };
             format!("  {name} ({permissions}, key {key}) {advice}\n")
         };
-        self.users.iter().map(line).collect()
+        let notes = self.notes.iter().map(|note| format!("  {note}\n"));
+        self.users.iter().map(line).chain(notes).collect()
     }
 }
 
@@ -158,8 +170,30 @@ impl KeyManager<'_> {
         }
         let mut sidecars = Sidecar::all(self.cluster)?;
         sidecars.retain(|it| it.wanted.is_some() && sidecars::unrevoked(keys, it).is_some());
-        let sidecars = sidecars.iter().map(|it| it.name().to_owned()).collect();
-        Ok(Replacement { keys: old, sidecars, users })
+        let sidecars = Vec::from_iter(sidecars.iter().map(|it| it.name().to_owned()));
+
+        let mut notes = BTreeSet::new();
+        for name in keys.issued_and_current(now)?.into_iter().filter_map(|it| it.person) {
+            let Some(host) = name.strip_prefix(SIDECAR_PREFIX) else { continue };
+            let is_host = |it: &String| it == host;
+            if !sidecars.iter().any(is_host) || self.left_out.iter().any(is_host) {
+                notes.insert(format!("{name} is revoked, and is not installed again"));
+            }
+        }
+        for listed in &self.cluster.plain_keys {
+            if old.contains(&fingerprint(&listed.key)) {
+                notes.insert(format!("{} needs a new key in paxos_people", listed.name));
+            }
+        }
+        let mut notes = Vec::from_iter(notes);
+        let on_pods = self.cluster.topology.nodes.iter().any(|it| it.connection.pod().is_some());
+        if on_pods && !users.is_empty() {
+            notes.push(ctl_hint!(
+                "then update each application's Secret, as in: {}",
+                "keys renew --secret app=paxos-client"
+            ));
+        }
+        Ok(Replacement { keys: old, sidecars, users, notes })
     }
 
     /// Returns the nodes that still use a key which is to be replaced.

@@ -37,6 +37,7 @@ fn two_controllers_exclude_each_other() {
 
 /// Leaves the lock held, and the user alice with a certificate.
 fn a_held_lock_blocks_changes(cluster: &Cluster, ctl: &Controller, lock: &Path) {
+    cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
     fs::write(lock, OTHER_LOCK).unwrap();
     let pids = NODES.map(|node| cluster.pid(node));
     let run_blocked = |args: &[&str]| {
@@ -45,9 +46,9 @@ fn a_held_lock_blocks_changes(cluster: &Cluster, ctl: &Controller, lock: &Path) 
         output
     };
     run_blocked(&["restart"]);
-    cluster.keys(&["issue", "alice", "--role", "read"]).expect(0);
     for (args, can_take_over) in [
         (&["keys", "revoke", "alice"][..], true),
+        (&["keys", "issue", "carol", "--role", "read"], false),
         (&["keys", "renew", "node1"], false),
         (&["keys", "resume"], true),
     ] {

@@ -1,32 +1,26 @@
 //! `paxos rpc` relays the binary client protocol between standard input and output and a node. A
 //! client that logs in to a host's sshd runs it, because it cannot request the node's subsystem.
 
-use super::relay;
+use super::{relay, stdin};
 use crate::{exit, output};
-use bytes::Bytes;
 use paxos_ssh_client::endpoint::{AskError, ChannelEvent, CommandStream, NodeEndpoint};
 use paxos_ssh_client::node_errors;
 use paxos_ssh_interface::command::words::request::TIMEOUT_DEFAULT;
 use paxos_ssh_interface::transport::RPC_SUBSYSTEM;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use paxos_ssh_server::api::RPC_COMMAND;
-use std::io::Read;
-use tokio::sync::mpsc;
 
 /// The only argument of the command.
 pub(super) const RPC: &[u8] = b"rpc";
-
-const CHUNK_BYTES: usize = 64 << 10;
-const QUEUED_CHUNKS_MAX: usize = 4;
 
 /// Serves the protocol through the first endpoint that accepts it, and returns the exit status.
 pub(super) fn run(endpoints: &[NodeEndpoint]) -> Result<u8, Failure> {
     relay::runtime()?.block_on(async {
         let CommandStream { mut input, mut output } = connect(endpoints).await?;
-        let mut chunks = read_requests();
+        let mut chunks = stdin::bytes();
         let sending = async {
             while let Some(chunk) = chunks.recv().await {
-                let _may_be_closed = input.send(chunk).await;
+                let _may_be_closed = input.send(chunk?).await;
             }
             let _may_be_closed = input.end().await;
             std::future::pending::<Result<u8, Failure>>().await
@@ -55,21 +49,6 @@ pub(super) fn run(endpoints: &[NodeEndpoint]) -> Result<u8, Failure> {
             result = receiving => result,
         }
     })
-}
-
-/// Reads standard input on a detached thread. An error may count as the end of the input, because
-/// a node ignores a frame that is incomplete.
-fn read_requests() -> mpsc::Receiver<Bytes> {
-    let (chunks, receiver) = mpsc::channel(QUEUED_CHUNKS_MAX);
-    std::thread::spawn(move || {
-        let mut buffer = vec![0; CHUNK_BYTES];
-        while let Ok(length @ 1..) = std::io::stdin().read(&mut buffer) {
-            if chunks.blocking_send(Bytes::copy_from_slice(&buffer[..length])).is_err() {
-                return;
-            }
-        }
-    });
-    receiver
 }
 
 async fn connect(endpoints: &[NodeEndpoint]) -> Result<CommandStream, Failure> {

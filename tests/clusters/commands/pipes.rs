@@ -208,6 +208,7 @@ fn only_input_that_is_known_to_be_whole_needs_no_end() {
         ("paxos watch --prefix none/ --limit 1 -- paxos import", 0),
         // The descriptor is not open for reading.
         ("paxos put k - 0> /dev/null", 1),
+        ("paxos rpc 0> /dev/null", 1),
     ] {
         let output = sh(&cluster, script);
         assert_eq!(output.code(), code, "{script:.60}: {}", output.output());

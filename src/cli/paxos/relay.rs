@@ -297,6 +297,11 @@ impl AttemptErrors {
         has_id: bool,
     ) -> Result<Option<u8>, Failure> {
         match outcome {
+            AttemptOutcome::Exit(exit) if verb.is_batch() && exit == Code::Interrupted.exit() => {
+                let message = "the batch was interrupted; lines without a response may have run";
+                let hint = "check before you repeat them; writes with --request-id are safe";
+                return Err(Failure::new(Code::Interrupted, message, hint));
+            }
             AttemptOutcome::Exit(exit) => return Ok(Some(exit)),
             AttemptOutcome::StdoutClosed => return closed_stdout_result(verb).map(Some),
             AttemptOutcome::Unreadable(failure) => {

@@ -45,6 +45,8 @@ fn ctrl_c_in_a_waiting_command_also_stops_the_calling_script() {
             exit.is_none() && !screen.contains("next step"),
             "{command_line}: {screen}{output}"
         );
+        let warns = output.contains("lines without a response may have run");
+        assert_eq!(warns, command_line.ends_with("batch"), "{command_line}: {output}");
     }
     wait_for_key_count(&cluster, "m/", 0);
 

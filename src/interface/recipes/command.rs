@@ -490,9 +490,8 @@ async fn read_import(console: &dyn Console, with_leased: bool) -> Result<Import,
         }
     }
     let import = on_other_thread(move || parser.finish()).await?;
-    if import.is_blank() && !console.expects_empty_import() {
-        let hint = "check that the program that writes the input has succeeded";
-        return Err(Failure::usage("nothing was written: the input is empty", hint));
+    if !console.expects_empty_import() {
+        import.check_not_blank()?;
     }
     Ok(import)
 }

@@ -200,10 +200,14 @@ impl Import {
         parser.finish()
     }
 
-    /// Returns whether the input was empty or blank. An export without keys is not, because it has
-    /// its first and last lines.
-    pub(super) fn is_blank(&self) -> bool {
-        !self.has_lines
+    /// Refuses input that was empty or blank. An export without keys is not, because it has its
+    /// first and last lines.
+    pub(super) fn check_not_blank(&self) -> Result<(), Failure> {
+        if self.has_lines {
+            return Ok(());
+        }
+        let hint = "check that the program that writes the input has succeeded";
+        Err(Failure::usage("nothing was written: the input is empty", hint))
     }
 
     pub fn count(&self) -> u64 {
@@ -228,6 +232,7 @@ impl Import {
 
     /// Writes the keys for a library call. A failure after the first write is an unknown outcome.
     pub async fn write(&self, cluster: &dyn KvClient) -> Result<(), Failure> {
+        self.check_not_blank()?;
         let tracked = Tracked::new(cluster);
         let written = self.write_keys(&tracked).await;
         written.map(drop).map_err(|failure| tracked.report(failure, repeat_to_finish))

@@ -277,6 +277,7 @@ fn every_interface_reports_an_import_that_a_quota_has_stopped_as_incomplete() {
     let response = sidecar.request_with("POST /v1/import", "", input.as_bytes());
     assert_eq!(response.json()["error"]["code"], "unknown_outcome");
     assert_partly_written();
+    assert!(matches!(client.import(b""), Err(paxos_ssh_client::Error::Invalid(_))));
     let error = client.import(input.as_bytes()).unwrap_err();
     assert!(matches!(error, paxos_ssh_client::Error::Other(_)), "{error:?}");
     assert_partly_written();

@@ -7,8 +7,8 @@ use super::KvClient;
 use crate::command::show::answer::CommandResult;
 use crate::command::show::escape::printable;
 use crate::wire::client_request::{
-    Attach, ClientRequest, ClientSequence, Condition, Consistency, Detail, Item, KeyRange, Op,
-    OpResult, RangeRead, Request, Response, TXN_OPERATIONS_MAX, Txn,
+    Attach, ClientRequest, ClientSequence, Condition, Consistency, Detail, KeyRange, Op, OpResult,
+    RangeRead, Request, Response, TXN_OPERATIONS_MAX, Txn,
 };
 use bytes::Bytes;
 use std::time::Duration;
@@ -47,15 +47,19 @@ pub async fn warning(cluster: &dyn KvClient, result: &CommandResult) -> Option<S
     let before = revision.checked_sub(1).filter(|before| *before > 0)?;
     let mut detached = Vec::new();
     for keys in keys.chunks(TXN_OPERATIONS_MAX) {
-        detached.extend(leased_at(cluster, keys, before).await?);
+        detached.extend(leased_at(cluster, keys, Some(before)).await?);
     }
+    Some(format!("paxos: warning: {}\n", describe(&detached)?))
+}
 
-    let key = printable(&detached.first()?.key);
+/// Returns the warning about these detached keys, or `None` if there are none.
+pub(super) fn describe(detached: &[Bytes]) -> Option<String> {
+    let key = printable(detached.first()?);
     let what = match detached.len() - 1 {
         0 => format!("\"{key}\" had a lease, but is now permanent"),
         more => format!("\"{key}\" and {more} more had a lease, but are now permanent"),
     };
-    Some(format!("paxos: warning: {what}; to let a key still expire, put it with --keep-lease\n"))
+    Some(format!("{what}; to let a key still expire, put it with --keep-lease"))
 }
 
 /// Appends the keys that the executed operations have put without a lease.
@@ -71,11 +75,15 @@ fn add_permanent_keys(operations: &[Op], results: &[OpResult], keys: &mut Vec<By
     }
 }
 
-/// Returns those of `keys` that had a lease at `revision`.
-async fn leased_at(cluster: &dyn KvClient, keys: &[Bytes], revision: u64) -> Option<Vec<Item>> {
+/// Returns those of `keys` that had a lease at `revision`, or have one now if that is `None`.
+pub(super) async fn leased_at(
+    cluster: &dyn KvClient,
+    keys: &[Bytes],
+    revision: Option<u64>,
+) -> Option<Vec<Bytes>> {
     let get = |key: &Bytes| {
         let read = RangeRead::new(KeyRange::Key(key.clone())).with_detail(Detail::Keys);
-        Op::Get(RangeRead { revision: Some(revision), ..read })
+        Op::Get(RangeRead { revision, ..read })
     };
     let txn = Txn::of(keys.iter().map(get).collect()).into();
     let request = Request::Txn { txn, consistency: Consistency::Local };
@@ -84,5 +92,5 @@ async fn leased_at(cluster: &dyn KvClient, keys: &[Bytes], revision: u64) -> Opt
         OpResult::Get(found) => found.items,
         _ => Vec::new(),
     });
-    Some(items.filter(|item| item.lease.is_some()).collect())
+    Some(items.filter(|item| item.lease.is_some()).map(|item| item.key).collect())
 }

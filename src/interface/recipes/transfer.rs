@@ -7,7 +7,7 @@
 
 use super::paced::Paced;
 use super::tracked::{Tracked, repeat_to_finish};
-use super::{KvClient, txn};
+use super::{KvClient, detached, txn};
 use crate::command::show::answer::CommandResult;
 use crate::command::show::coordination::item_fields;
 use crate::command::show::escape::printable;
@@ -241,8 +241,9 @@ impl Import {
     /// Checks the write permission for all keys, then writes them.
     pub(super) async fn write_keys(&self, cluster: &Tracked<'_>) -> Result<CommandResult, Failure> {
         let cluster = &Paced::new(cluster);
-        let checks = self.batches().map(|batch| check_permissions(cluster, batch));
-        let checked = cluster.run_all(checks, drop).await;
+        let mut leased: Vec<Bytes> = Vec::new();
+        let checks = self.batches().map(|batch| check_batch(cluster, batch));
+        let checked = cluster.run_all(checks, |keys: Vec<Bytes>| leased.extend(keys)).await;
         checked.map_err(|failure| with_progress(failure, 0, self.keys.len()))?;
 
         let mut written = 0;
@@ -255,6 +256,9 @@ impl Import {
         let result = cluster.run_all(writes, on_written).await;
         result.map_err(|failure| with_progress(failure, written, self.keys.len()))?;
 
+        if let Some(warning) = detached::describe(&leased) {
+            cluster.warn(&warning).await;
+        }
         let mut line = format!("imported {written}");
         line.extend(revision.map(|revision| format!(", revision {revision}")));
         if self.skipped > 0 {
@@ -278,10 +282,12 @@ fn put(key: Bytes, value: Bytes) -> Op {
     Op::Put { key, value: Some(value), lease: Attach::None, previous: false }
 }
 
-async fn check_permissions(cluster: &dyn KvClient, batch: Batch) -> Result<(), Failure> {
-    let first = batch[0].0.clone();
-    let puts = batch.into_iter().map(|(key, _)| put(key, Bytes::new())).collect();
-    txn(cluster, Txn::permission_check(first, puts)).await.map(drop)
+/// Checks the write permission for the keys, and returns those that have a lease now.
+async fn check_batch(cluster: &dyn KvClient, batch: Batch) -> Result<Vec<Bytes>, Failure> {
+    let keys: Vec<Bytes> = batch.into_iter().map(|(key, _)| key).collect();
+    let puts = keys.iter().map(|key| put(key.clone(), Bytes::new())).collect();
+    txn(cluster, Txn::permission_check(keys[0].clone(), puts)).await?;
+    Ok(detached::leased_at(cluster, &keys, None).await.unwrap_or_default())
 }
 
 /// Returns the number of keys written, and their revision.

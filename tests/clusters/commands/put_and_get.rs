@@ -37,6 +37,9 @@ fn a_put_keeps_the_lease_of_a_key_or_warns_that_it_is_gone() {
         assert_eq!(sh(&cluster, "paxos put k old").expect(0).stderr, b"");
         assert_eq!(stderr("").unwrap(), "", "{put}");
     }
+    register();
+    let import = cluster.ssh_input("node1", "paxos import", br#"{"key":"k","value":"new"}"#);
+    assert!(import.expect(0).output().contains("\"k\" had a lease"));
     let registered = register();
     sidecar.request_with("PUT /v1/kv/k?keep_lease=true", "", b"new").expect(200);
     cluster.ssh_input("node1", "paxos batch", b"put k new --keep-lease\n").expect(0);

@@ -361,6 +361,13 @@ impl NodeSnapshots {
         network: &mut Network<impl Peers>,
     ) {
         let chunks = self.transfer.on_chunk(from, chunk, node, network);
+        // The sender may have agreed with this node earlier, and followed another history since.
+        // The disk thread finishes the copy before it takes a chunk.
+        if chunks.iter().any(|chunk| is_beyond_comparison(chunk, node))
+            && self.set_aside.covered < node.history.last()
+        {
+            self.set_aside.begin(node, &mut *self.disk);
+        }
         if let Some((slot, source)) = self.transfer.take_source() {
             self.comparison.begin_copy(slot, source, &mut *self.disk);
         }
@@ -581,6 +588,13 @@ impl NodeSnapshots {
         }
         true
     }
+}
+
+/// Returns whether the chunk comes with checksums that begin after this node's last slot.
+fn is_beyond_comparison(chunk: &SnapshotPiece, node: &Node<impl World>) -> bool {
+    !chunk.entry_checksums.is_empty()
+        && !node.replica().is_some_and(Replica::is_client)
+        && History::of_snapshot(chunk.slot, &chunk.entry_checksums).first() > node.history.last()
 }
 
 /// Returns a counter that grows while clients write to the cluster, or while this node serves

@@ -52,6 +52,30 @@ fn a_node_with_entries_looks_for_the_missing_ones_before_it_downloads_a_snapshot
     assert_eq!(take_requests(&mut node), [(LEADER, None, 0)]);
 }
 
+/// The sender has agreed with this node, but may have followed another history since.
+#[test]
+fn a_node_sets_its_data_aside_if_a_snapshot_has_no_checksum_in_common_with_it() {
+    for (checksums, copies) in [(100, 0), (1, 1)] {
+        let (mut node, _) = start_node();
+        node.advance(TICK);
+        node.fall_behind(Slot(100));
+        node.advance(TICK);
+        node.advance(SECOND);
+        let bytes = Bytes::from_static(b"0123456789");
+        let chunk = SnapshotMessage::Piece {
+            slot: Slot(100),
+            file_bytes: 60,
+            offset: 0,
+            checksum: crc32c::crc32c(&bytes),
+            bytes,
+            entry_checksums: Bytes::from(vec![0_u8; 4 * checksums]),
+        };
+        node.handle(Event::SnapshotMessage(LEADER, chunk));
+        let requests = node.storage.0.lock().unwrap();
+        assert_eq!((requests.received.len(), requests.copies), (1, copies));
+    }
+}
+
 #[test]
 fn a_new_learner_downloads_a_snapshot_at_once() {
     let mut node = Node::start(ME);

@@ -7,7 +7,7 @@ use crate::{exit, permit};
 use std::fs;
 use std::process::Command;
 use support::skip::skip;
-use support::{Cluster, NODES, poll_until};
+use support::{Cluster, CommandOutput, NODES, poll_until, run};
 
 const BOOTED: &str = "this node's host has booted";
 const NEEDS_ROOT: &str = "mounting /proc needs root and Linux 5.8";
@@ -26,12 +26,26 @@ fn start_after_mount(cluster: &Cluster, node: &'static str, mount: &str) {
     cluster.start_node_under(node, &["unshare", "-m", "sh", "-ec", &script, "-"]);
 }
 
-/// Starts a node with a boot ID other than the host's. That ID is the same in every call.
-fn start_after_boot(cluster: &Cluster, node: &'static str) {
+/// Returns the mount for a boot ID other than the host's. That ID is the same in every call.
+fn other_boot_id(cluster: &Cluster) -> String {
     let file = cluster.path("boot_id");
     fs::write(&file, "another boot\n").unwrap();
-    let mount = format!("mount --bind '{}' /proc/sys/kernel/random/boot_id", file.display());
-    start_after_mount(cluster, node, &mount);
+    format!("mount --bind '{}' /proc/sys/kernel/random/boot_id", file.display())
+}
+
+/// Runs `paxos-ctl` after `mount`, which the nodes that it starts then inherit.
+fn ctl_after_mount(cluster: &Cluster, args: &[&str], mount: &str) -> CommandOutput {
+    let ctl = cluster.ctl_command(args);
+    let mut command = Command::new("unshare");
+    command.args(["-m", "sh", "-ec", &format!("{mount}; exec \"$@\""), "-"]);
+    command.arg(ctl.get_program()).args(ctl.get_args());
+    for (name, value) in ctl.get_envs() {
+        match value {
+            Some(value) => command.env(name, value),
+            None => command.env_remove(name),
+        };
+    }
+    run(&mut command, b"")
 }
 
 fn wait_for_record(cluster: &Cluster, node: &str, text: &str) {
@@ -76,17 +90,18 @@ fn two_nodes_recover_from_a_power_cut_without_the_third() {
     let cluster = Cluster::start();
     cluster.paxos("node1", "put key value").expect(0);
     NODES.iter().for_each(|node| cluster.kill(node));
-    start_after_boot(&cluster, "node1");
-    start_after_boot(&cluster, "node2");
-    wait_for_reason(&cluster, "node1", BOOTED);
-    cluster.paxos("node1", "get key --timeout 2s").expect(exit::NO_QUORUM);
-    // This command returns when the nodes have a leader.
-    cluster.ctl(&["start", "node1", "node2"]).expect(0);
+    let booted = other_boot_id(&cluster);
+    std::thread::scope(|scope| {
+        // This command returns when the nodes have a leader.
+        scope.spawn(|| ctl_after_mount(&cluster, &["start", "node1", "node2"], &booted).expect(0));
+        wait_for_reason(&cluster, "node1", BOOTED);
+        cluster.paxos("node1", "get key --timeout 2s").expect(exit::NO_QUORUM);
+    });
     assert_value(&cluster, "node1", "value");
     wait_for_record(&cluster, "node2", "another boot");
     // A restart of the process does not wait again.
     cluster.ctl(&["stop", "node2"]).expect(0);
-    start_after_boot(&cluster, "node2");
+    start_after_mount(&cluster, "node2", &booted);
     assert_value(&cluster, "node1", "value");
 }
 

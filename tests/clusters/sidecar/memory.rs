@@ -108,15 +108,15 @@ fn unread_responses_use_bounded_memory_and_their_clients_are_evicted() {
 fn lists_on_the_socket_match_those_of_a_node_and_stalled_readers_use_bounded_memory() {
     let _permit = permit::ordinary();
     let cluster = one_node();
-    let log = std::fs::File::create(cluster.path("sidecar.log")).unwrap();
-    let sidecar = Sidecar::start_with_log(&cluster, &[], log.into());
+    let sidecar = Sidecar::start(&cluster, &[]);
     let small = (0..9000).map(|key| format!("{{\"key\":\"small/{key}\",\"value\":\"\\t\"}}\n"));
     sidecar.request_with("POST /v1/import", "", small.collect::<String>().as_bytes()).expect(200);
     for key in 0..60 {
         sidecar.request_with(&format!("PUT /v1/kv/large/{key}"), "", &[b'v'; MIB]).expect(200);
     }
     check_lists_match_those_of_a_node(&cluster, &sidecar);
-    check_stalled_readers(&cluster, &sidecar);
+    check_stalled_readers(&sidecar);
+    check_stalled_batches(&cluster, &sidecar);
     assert_peak_memory_is_within_limit(&sidecar);
 }
 
@@ -136,20 +136,22 @@ fn check_lists_match_those_of_a_node(cluster: &Cluster, sidecar: &Sidecar) {
 }
 
 /// A list waits for a stalled reader, and still shows the keys as they were when it started.
-fn check_stalled_readers(cluster: &Cluster, sidecar: &Sidecar) {
+fn check_stalled_readers(sidecar: &Sidecar) {
     let list =
         || start_stalled_command(sidecar, &["--timeout=60s", "list", "large/"], Stdio::null());
     let mut lists = [list(), list(), list()];
-    // These batches together keep more responses than the sidecar has memory for.
-    std::fs::write(cluster.path("batch"), "get large/0\n".repeat(200)).unwrap();
-    let batches = [(); 12].map(|()| {
-        let input = std::fs::File::open(cluster.path("batch")).unwrap();
-        start_stalled_command(sidecar, &["batch", "--window=1024", "--timeout=60s"], input.into())
-    });
-    let log = || std::fs::read_to_string(cluster.path("sidecar.log")).unwrap();
-    poll_until("a batch is disconnected", || log().contains("disconnected a client").then_some(()));
-    drop(batches);
     sidecar.request("DELETE /v1/kv/large/9").expect(200);
     let text = std::io::read_to_string(lists[0].0.stdout.take().unwrap()).unwrap();
     assert_eq!((text.lines().count(), lists[0].0.wait().unwrap().code()), (60, Some(0)));
+}
+
+/// Together, these batches request far more than the sidecar has memory for, and read nothing.
+/// Another client is still served, if necessary after some of them have been disconnected.
+fn check_stalled_batches(cluster: &Cluster, sidecar: &Sidecar) {
+    std::fs::write(cluster.path("batch"), "get large/0\n".repeat(200)).unwrap();
+    let _batches = [(); 12].map(|()| {
+        let input = std::fs::File::open(cluster.path("batch")).unwrap();
+        start_stalled_command(sidecar, &["batch", "--window=1024", "--timeout=60s"], input.into())
+    });
+    assert_eq!(sidecar.request("GET /v1/kv/large/1?timeout=60s").expect(200).body.len(), MIB);
 }

@@ -84,8 +84,12 @@ fn ssh_offers_only_those_own_keys_whose_type_nodes_accept() {
     let settings = resolved_settings(&path("config"), "n1");
     let line = settings.lines().find(|line| line.starts_with("pubkeyaccepted")).unwrap();
     let types: Vec<&str> = line.split([' ', ',']).skip(1).collect();
-    assert!(types.iter().all(|it| it.contains("ssh-ed25519") || it.contains("ecdsa")), "{line}");
-    for wanted in ["ssh-ed25519-cert-v01@openssh.com", "sk-ecdsa-sha2-nistp256@openssh.com"] {
+    // In particular, `ssh-rsa` is not offered, because it signs with SHA-1.
+    let families = ["ed25519", "ecdsa-sha2-", "rsa-sha2-"];
+    assert!(types.iter().all(|it| families.iter().any(|family| it.contains(family))), "{line}");
+    for wanted in
+        ["ssh-ed25519-cert-v01@openssh.com", "sk-ecdsa-sha2-nistp256@openssh.com", "rsa-sha2-512"]
+    {
         assert!(types.contains(&wanted), "{line}");
     }
 }

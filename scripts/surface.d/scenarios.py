@@ -137,7 +137,7 @@ KEYS = each(
     "paxos-ctl keys issue app --role read --write-to app --files-in /etc/app",
     "paxos-ctl keys renew --write-to app=app --files-in /etc/app",
     "paxos-ctl keys revoke alice --reason test", "paxos-ctl keys list --all",
-    "paxos-ctl keys renew n1",
+    "paxos-ctl keys list", "paxos-ctl keys renew n1",
     "paxos-ctl keys schedule", "paxos-ctl keys rotate --ca operator --until learned",
     "paxos-ctl keys rollback", "paxos-ctl keys resume", "paxos-ctl keys repair")
 

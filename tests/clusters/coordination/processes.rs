@@ -28,7 +28,8 @@ fn ctrl_c_in_a_waiting_command_also_stops_the_calling_script() {
         ("paxos elect e --observe".to_owned(), "shown"),
         ("paxos lock m -o json".to_owned(), "token"),
         ("paxos logs --follow".to_owned(), "node1"),
-        ("{ echo get k; sleep 600; } | paxos batch".to_owned(), "shown"),
+        // Ctrl-C must not end the input too, or the batch could complete before the signal.
+        ("mkfifo input; exec <>input; echo get k >&0; paxos batch".to_owned(), "shown"),
         (format!("{} {}", paxos_ctl().display(), ctl.join(" ")), "node1"),
     ];
     for (command_line, ready_text) in commands {

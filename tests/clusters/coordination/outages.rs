@@ -214,6 +214,8 @@ impl Fixture {
     }
 
     fn start_clients(&mut self) {
+        // `KINDS` reports a missing Python client only for the first test that reads it.
+        has_python_client();
         let cluster = &self.cluster;
         let sidecar = "paxos sidecar --ssh-config ssh_config --socket $PWD/sidecar.sock \
                        --api-socket $PWD/http.sock 2>sidecar.log";

@@ -69,10 +69,16 @@ fn start_batches(cluster: &Cluster) -> [Background; 2] {
     })
 }
 
+/// Sends a put to the batch, and returns the response.
+#[track_caller]
+fn write_in(batch: &mut Background) -> String {
+    writeln!(batch.process.0.stdin.as_mut().unwrap(), "put batch value").unwrap();
+    batch.next_line()
+}
+
 #[track_caller]
 fn assert_can_write(batch: &mut Background) {
-    writeln!(batch.process.0.stdin.as_mut().unwrap(), "put batch value").unwrap();
-    let response = batch.next_line();
+    let response = write_in(batch);
     assert!(response.contains("\"ok\":true"), "{response}");
 }
 
@@ -171,12 +177,13 @@ fn every_client_loses_its_access_when_its_certificate_expires() {
     let cluster = one_node();
     issue(&cluster, BRIEF);
     let reports = while_clients_work(&cluster, || {
-        let batches = start_batches(&cluster);
+        let [mut over_ssh, mut through_sidecar] = start_batches(&cluster);
         wait_until(expiry(&cluster));
-        for mut batch in batches {
-            assert_ne!(batch.wait_for_exit(), Some(0));
-        }
+        assert_ne!(over_ssh.wait_for_exit(), Some(0));
         poll_until("the locks have expired", || (locks_held(&cluster) == 0).then_some(()));
+        // A sidecar runs each line as a request of its own, so its batch stays open.
+        let response = write_in(&mut through_sidecar);
+        assert!(response.contains("\"ok\":false"), "{response}");
     });
     for (name, report) in CLIENTS.iter().zip(reports) {
         let losses = report.losses();

@@ -6,6 +6,7 @@ It runs until its standard input is closed, and then prints its report as JSON.
 from __future__ import annotations
 
 import json
+import logging.handlers
 import select
 import sys
 import threading
@@ -14,9 +15,12 @@ import paxos
 
 WRITE_PAUSE_SECONDS = 0.05
 WATCH_SECONDS_MAX = 30
+WARNINGS_MAX = 10_000
 
 
 def main(name: str, route: str, path: str) -> None:
+    warnings = logging.handlers.BufferingHandler(WARNINGS_MAX)
+    logging.getLogger("paxos").addHandler(warnings)
     client = paxos.Client(path) if route == "ssh" else paxos.Client(socket=path)
     written: list[int] = []
     seen: list[int] = []
@@ -42,7 +46,12 @@ def main(name: str, route: str, path: str) -> None:
     except paxos.Error as error:
         errors.append(f"request: {error}")
     sys.stdin.read()
-    watcher.join(WATCH_SECONDS_MAX)
+    if errors:
+        # A watch outlasts an expired certificate, and only logs that it is cut off.
+        messages = [record.getMessage() for record in warnings.buffer]
+        errors += [f"watch: {message}" for message in messages if "a stream" in message]
+    else:
+        watcher.join(WATCH_SECONDS_MAX)
     if lock.is_lost():
         errors.append("lock: lost")
     print(json.dumps({"written": written, "seen": seen, "errors": errors}), flush=True)

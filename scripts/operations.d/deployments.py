@@ -27,7 +27,7 @@ def installed_certificate(host: str) -> str | None:
 class Deploy(Operation):
     def refusals(self) -> set[Refusal]:
         refusals = super().refusals()
-        if self.world.refused_sidecars(self.keys) & set(self.command.inventory.section("sidecar")):
+        if self.world.revoked_sidecars & set(self.command.inventory.section("sidecar")):
             refusals.add(Refusal.REVOKED)
         if self.removed_members():
             refusals.discard(Refusal.UNLISTED_MEMBER)

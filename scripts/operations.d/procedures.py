@@ -167,8 +167,7 @@ class Procedures:
 
     def without_refused_sidecars(self, command: Command) -> Command:
         """Leaves out the sidecars that a deployment would rightly refuse to install."""
-        refused = {("sidecar", "", host) for operator in OPERATORS
-                   for host in self.world.refused_sidecars(self.runner.keys[operator])}
+        refused = {("sidecar", "", host) for host in self.world.revoked_sidecars}
         values = {key: value for key, value in command.inventory.values.items()
                   if key not in refused}
         return replace(command, inventory=Inventory(values))

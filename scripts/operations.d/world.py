@@ -151,6 +151,7 @@ class World:
     # Whether a rotation has stopped so that the operator can send new files to the applications.
     is_rotation_paused: bool = False
     revoked_nodes: set[str] = field(default_factory=set)
+    # The sidecars that must be removed before any copy may install them again.
     revoked_sidecars: set[str] = field(default_factory=set)
     # The nodes and sidecars that an upgrade has given the new binary.
     upgraded: set[str] = field(default_factory=set)
@@ -226,15 +227,6 @@ class World:
         current = [bundle for bundle in self.bundles() if bundle.keys_of("root") - retired]
         shared = frozenset[str]().union(*(bundle.revocations for bundle in current))
         return any(bundle.revocations - shared for bundle in self.bundles())
-
-    def refused_sidecars(self, keys: KeysDirectory) -> set[str]:
-        """Returns the sidecars that this copy must remove before it may install them again.
-
-        A copy cannot tell a sidecar that a colleague has removed from one that was revoked, and
-        whose host has then deleted its key in order to get a new certificate.
-        """
-        without_key = {host for host in keys.sidecars() if not sidecar_has_key(host)}
-        return self.revoked_sidecars | without_key
 
     def certificates_of(self, name: str) -> list[Certificate]:
         return [certificate for certificate in self.model.certificates if certificate.name == name]

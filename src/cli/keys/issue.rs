@@ -288,7 +288,7 @@ fn deliver_revocation(
         reason: REASON.to_owned(),
         request: request.to_owned(),
     };
-    let cause = RevocationCause { reason: REASON, request: Some(request) };
+    let cause = RevocationCause::of_request(REASON, Some(request));
     resumable(cluster, &operation, format, |on_step| {
         KeyManager::of(cluster).deliver_narrowing(issuer, name, cause, on_step)
     })

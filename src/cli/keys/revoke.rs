@@ -189,7 +189,7 @@ impl KeysCommand<'_> {
         // A resumed command reuses the interrupted command's request ID, so that it can find the
         // revocation that was already signed.
         let request = resumed.unwrap_or_else(new_request);
-        let cause = RevocationCause { reason, request: Some(&request) };
+        let cause = RevocationCause::of_request(reason, Some(&request));
         let operation = Operation::Revoke {
             target: what.to_owned(),
             reason: reason.to_owned(),

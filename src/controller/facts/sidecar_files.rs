@@ -95,12 +95,13 @@ fn kept_binary(
 }
 
 impl Sidecar {
-    /// Returns the sidecar's newest certificate. A revoked one counts only while it is in
-    /// `people/`, from which a removal deletes it. The sidecar can then be installed afresh.
+    /// Returns the sidecar's newest certificate, unless the sidecar has been removed since then. A
+    /// removed sidecar can be installed afresh.
     pub(crate) fn certificate(&self, keys: &ClusterKeys) -> Result<Option<Certificate>, Failure> {
-        let name = self.key_name();
-        let is_handed_out = keys.config_files(&name).certificate.exists();
-        Ok(keys.newest_certificate(&name)?.filter(|it| is_handed_out || !is_revoked(keys, it)))
+        match keys.newest_certificate(&self.key_name())? {
+            Some(newest) if !keys.is_removed(&newest)? => Ok(Some(newest)),
+            _ => Ok(None),
+        }
     }
 
     /// Returns whether the sidecar's newest certificate is revoked. `installed` holds its files.
@@ -276,7 +277,7 @@ pub struct SidecarFacts {
     pub is_revoked: bool,
     /// Whether the newest certificate is revoked, even if only the host has it.
     pub has_lost_access: bool,
-    /// Whether the sidecar is being removed but still has a certificate that nodes may accept.
+    /// Whether the sidecar is being removed, and the trust bundle does not state that yet.
     pub needs_revocation: bool,
     /// Whether all the files from [`Sidecar::files`] are up to date on the host.
     pub has_files: bool,
@@ -318,9 +319,9 @@ pub(crate) fn inspect(
         let installed = found.clone().unwrap_or_default();
         let is_new =
             installed.program.is_none() && sidecar.wanted.iter().any(|it| it.binary.is_none());
-        let file = match common_binary.filter(|_| is_new) {
-            Some(file) => for_architecture(file, installed.architecture.as_deref()),
-            None => program(cluster, &sidecar, installed.architecture.clone())?,
+        let file = match common_binary {
+            Some(file) if is_new => for_architecture(file, installed.architecture.as_deref()),
+            _ => program(cluster, &sidecar, installed.architecture.clone())?,
         };
         let program = programs.entry(file.clone()).or_insert_with(|| Program::of(&file)).clone();
         let kept_binary = kept_binary(cluster, &sidecar, &installed, &program);
@@ -333,11 +334,13 @@ pub(crate) fn inspect(
         let files = issued.map(|(keys, _)| sidecar.files(cluster, keys)).transpose()?;
 
         let mut needs_revocation = false;
-        if let Some(keys) = keys.as_ref().filter(|_| sidecar.wanted.is_none()) {
+        if sidecar.wanted.is_none()
+            && let Some(keys) = &keys
+        {
             let record = keys.record()?;
             let mut all = record.of_user(&sidecar.key_name());
-            needs_revocation = all.any(|it| is_accepted(keys.trust_bundle(), CaRole::Operator, it))
-                || certificate.as_ref().is_some_and(|it| !is_revoked(keys, it));
+            needs_revocation = certificate.is_some()
+                || all.any(|it| is_accepted(keys.trust_bundle(), CaRole::Operator, it));
         }
         let mut is_narrowed = false;
         if let Some((keys, spec)) = keys.as_ref().zip(specs.get(sidecar.name())) {

@@ -15,7 +15,7 @@
 use super::files::{append, read_key, read_optional};
 use super::issuer::{ISSUED, Issuer, RANDOM_SERIALS};
 use super::nodes::NODE_KEY;
-use super::record::{Order, has_listed_ca};
+use super::record::{Order, has_listed_ca, removal_of};
 use super::{ClusterKeys, DAY, KeysError};
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PersonGrant, PublicKey};
@@ -144,7 +144,23 @@ pub struct RevocationCause<'a> {
     pub reason: &'a str,
     /// Identifies a `keys revoke` command. It stays the same when the command is resumed.
     pub request: Option<&'a str>,
+    /// Whether the target is a sidecar that is being removed, and so may be installed again.
+    pub removes_sidecar: bool,
 }
+
+impl<'a> RevocationCause<'a> {
+    /// The cause of a revocation that the command `request` signs.
+    pub fn of_request(reason: &'a str, request: Option<&'a str>) -> Self {
+        RevocationCause { reason, request, removes_sidecar: false }
+    }
+
+    pub(crate) fn of_sidecar_removal(reason: &'a str) -> Self {
+        RevocationCause { reason, request: None, removes_sidecar: true }
+    }
+}
+
+/// The reason with which a deployment revokes a sidecar that has left the inventory.
+pub(crate) const SIDECAR_REMOVED: &str = "the sidecar was removed";
 
 /// Returns a new value for [`RevocationCause::request`].
 pub fn new_request() -> String {
@@ -153,7 +169,7 @@ pub fn new_request() -> String {
 
 impl<'a> From<&'a str> for RevocationCause<'a> {
     fn from(reason: &'a str) -> Self {
-        RevocationCause { reason, request: None }
+        RevocationCause::of_request(reason, None)
     }
 }
 
@@ -252,6 +268,14 @@ impl ClusterKeys {
         let line = revocation.to_string();
         let records: Vec<RevocationRecord> = self.records()?;
         Ok(records.into_iter().rfind(|record| record.what == line).map(|record| record.reason))
+    }
+
+    /// Returns whether the sidecar with this `newest` certificate has been removed.
+    pub(crate) fn is_removed(&self, newest: &Certificate) -> Result<bool, KeysError> {
+        let Some(revocation) = self.revocation(CaRole::Operator, newest) else { return Ok(false) };
+        // A keys directory of release 0.7.0 has only the reason.
+        Ok(self.bundle.revocations.contains(&removal_of(newest))
+            || self.reason_of(revocation)?.as_deref() == Some(SIDECAR_REMOVED))
     }
 
     /// Maps each epoch in which this copy of the keys directory has signed a revocation to one of
@@ -469,6 +493,9 @@ impl Issuer {
             // even if the name was revoked before, because they may have issued more since then.
             let epoch = self.keys.bundle.epoch.saturating_add(1);
             wanted.push(Revocation::Name(RevokedName::new(name, epoch)));
+            if cause.removes_sidecar {
+                wanted.extend(self.keys.newest_certificate(name)?.as_ref().map(removal_of));
+            }
         }
 
         // Also revoke the key that this directory has generated for the person. Otherwise the next

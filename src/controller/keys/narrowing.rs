@@ -76,7 +76,7 @@ impl Issuer {
         // name without a certificate, which makes the next command replace the key.
         let issued = self.issue_after(&next, grant, lifetime, public_line, now)?;
         let revoked = Revoked { revocations: vec![line], changed: true, epoch };
-        let cause = RevocationCause { reason: REASON, request };
+        let cause = RevocationCause::of_request(REASON, request);
         self.record_revocations(&revoked, &revoked.revocations, cause, now)?;
         self.adopt(&signed)?;
         Ok(issued)
@@ -87,7 +87,7 @@ impl Issuer {
     pub fn resume_narrowing(&self, line: Revocation, request: &str) -> Result<(), KeysError> {
         let revoked =
             Revoked { revocations: vec![line], changed: false, epoch: self.keys.bundle.epoch };
-        let cause = RevocationCause { reason: REASON, request: Some(request) };
+        let cause = RevocationCause::of_request(REASON, Some(request));
         self.record_revocations(&revoked, &[], cause, SystemTime::now())
     }
 }

@@ -5,7 +5,9 @@ use super::fixtures::copy_keys_directory;
 use super::names::{ctl, put, read};
 use crate::coordination::{one_node, sh};
 use crate::deployment::controller::Controller;
-use crate::sidecar::deployed::fixture::{APP, deploy_cluster, paxos_via, set_sidecars};
+use crate::sidecar::deployed::fixture::{
+    APP, deploy_cluster, paxos_via, set_sidecars, sidecar_directory,
+};
 use crate::{exit, permit};
 use paxos_ssh_interface::transport::pki::certify::Certificate;
 use serde_json::{Value, json};
@@ -146,6 +148,35 @@ fn another_copy_revokes_a_removed_sidecar_that_is_stopped() {
     let output = ctl(&cluster, "other", "keys diagnose @sidecar.pub");
     assert!(output.expect(exit::REJECTED).output().contains("revoked key"));
     ctl(&cluster, "other", "plan").expect(0);
+}
+
+#[test]
+fn every_copy_refuses_a_revoked_sidecar_and_installs_a_removed_one() {
+    let _permit = permit::ordinary();
+    let cluster = deploy_cluster(&[]);
+    copy(&cluster, "other");
+    copy(&cluster, "third");
+    set_sidecars(&cluster, &[APP]);
+    cluster.deploy().expect(0);
+    ctl(&cluster, "keys", "keys revoke sidecar@app").expect(0);
+
+    // The compromised host deletes its credentials, so that it looks like a new host.
+    cluster.ctl(&["stop", "sidecar@app"]).expect(0);
+    for file in ["key", "key-cert.pub"] {
+        fs::remove_file(sidecar_directory(&cluster, "app").join(file)).unwrap();
+    }
+    for keys in ["other", "keys"] {
+        let output = ctl(&cluster, keys, "deploy --yes").expect(exit::BAD_SETTINGS).output();
+        assert!(output.contains("its certificate is revoked"), "{keys}: {output}");
+        assert_eq!(users(&list(&cluster, keys)), ["operator"]);
+    }
+
+    set_sidecars(&cluster, &[]);
+    ctl(&cluster, "other", "deploy --yes").expect(0);
+    set_sidecars(&cluster, &[APP]);
+    ctl(&cluster, "third", "deploy --yes").expect(0);
+    paxos_via(&cluster, "app", "put /app/k v").expect(0);
+    ctl(&cluster, "keys", "plan").expect(0);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::host::sidecar::call::Task;
 use crate::host::sidecar::copies::{CERT, USERS};
 use crate::host::wait::poll_until;
 use crate::keys::ClusterKeys;
-use crate::keys::issued::Target;
+use crate::keys::issued::{RevocationCause, SIDECAR_REMOVED, Target};
 use crate::plan::step::SidecarAction::{
     Certify, Install, Remove, Revoke, RevokeOld, SendProgram, SetUsers, Start,
 };
@@ -196,7 +196,7 @@ impl Deployer<'_> {
             }
             Revoke => {
                 let name = Target::Person(sidecar.key_name());
-                let why = "the sidecar was removed";
+                let why = RevocationCause::of_sidecar_removal(SIDECAR_REMOVED);
                 KeyManager::of(cluster).revoke_by(&mut self.issuer, &name, why, None, on_step)?;
                 Ok(())
             }
@@ -239,7 +239,6 @@ fn wait_for_login(cluster: &Cluster, sidecar: &Sidecar, keys: &ClusterKeys) -> R
 }
 
 /// Deletes the installation record of a removed sidecar, and its revoked certificate in `people/`.
-/// While that certificate is there, the planner refuses to deploy a new sidecar to this host.
 pub(crate) fn forget(
     cluster: &Cluster,
     keys: &ClusterKeys,

@@ -15,7 +15,7 @@ use crate::facts::cluster::{Cluster, StepCallback};
 use crate::facts::sidecars::Sidecar;
 use crate::keys::ca_stages::{ROTATING_ALL, new_ca_file};
 use crate::keys::files::{list, parse_public, write_text};
-use crate::keys::issued::Target;
+use crate::keys::issued::{RevocationCause, Target};
 use crate::keys::supplied::PEOPLE;
 use crate::keys::{ClusterKeys, KeysError, OPERATOR};
 use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
@@ -234,7 +234,8 @@ impl KeyManager<'_> {
         }
         issuer.prepare(Signing::Bundle)?;
         let _exclusive = self.lock_hosts("keys rotate", false)?;
-        self.revoke_by(&mut issuer, &Target::Person(sidecar.key_name()), REASON, None, on_step)?;
+        let cause = RevocationCause::of_sidecar_removal(REASON);
+        self.revoke_by(&mut issuer, &Target::Person(sidecar.key_name()), cause, None, on_step)?;
         on_step(&format!("sidecar {name}: stop it and delete its files"))?;
         remove_from_host(self.cluster, sidecar, Some(issuer.keys()))?;
         forget(self.cluster, issuer.keys(), sidecar)

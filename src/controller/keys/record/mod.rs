@@ -9,6 +9,7 @@
 #[cfg(test)]
 mod tests;
 
+use paxos_ssh_interface::command::show::access::SIDECAR_PREFIX;
 use paxos_ssh_interface::transport::pki::bundle::{CaRole, fingerprint};
 use paxos_ssh_interface::transport::pki::certify::{BACKDATE, Certificate};
 use paxos_ssh_interface::transport::pki::checks::check_signature;
@@ -126,6 +127,15 @@ pub(super) fn revocation<'a>(
 ) -> Option<&'a Revocation> {
     let by_key = || bundle.revokes_key(&fingerprint(&certificate.public_key().clone().into()));
     bundle.revokes_certificate(role, certificate).or_else(by_key)
+}
+
+/// Returns the bundle entry which states that the sidecar with this `newest` certificate has been
+/// removed. It revokes a key ID that no certificate has, so it means nothing to a node.
+///
+/// A removed sidecar may be installed again. One that was only revoked may not, because its host
+/// may be compromised, and could then have a new key certified by deleting the old one.
+pub(super) fn removal_of(newest: &Certificate) -> Revocation {
+    Revocation::KeyId(format!("{}/removed", newest.key_id()))
 }
 
 /// Returns whether nodes accept a recorded certificate, apart from its dates.
@@ -264,12 +274,20 @@ impl Record {
     }
 
     /// Returns the lines that the hosts must have. They need no certificate of a replaced CA, which
-    /// no copy would accept from them, and no expired certificate of a revoked name.
+    /// no copy would accept from them. They need an expired certificate of a revoked name only if
+    /// it prevents the installation of a sidecar.
     pub(crate) fn lines_for_hosts(mut self, bundle: &Bundle, now: SystemTime) -> Vec<String> {
         self.prune(bundle, now);
+        let is_installed_sidecar = |subject: &Subject| {
+            let is_removed = |newest| bundle.revocations.contains(&removal_of(newest));
+            subject.user().is_some_and(|name| name.starts_with(SIDECAR_PREFIX))
+                && !self.newest(bundle, subject).is_some_and(is_removed)
+        };
         let needed = self.all().filter(|(subject, it)| {
             has_listed_ca(bundle, subject.role(), it)
-                && (has_left(it, now, Duration::ZERO) || bundle.revokes_holder(it).is_none())
+                && (has_left(it, now, Duration::ZERO)
+                    || bundle.revokes_holder(it).is_none()
+                    || is_installed_sidecar(subject))
         });
         needed.filter_map(|(_, it)| bare_line(it)).collect()
     }

@@ -24,7 +24,7 @@ const RECORD_BYTES_MAX: usize = 16 << 20;
 
 /// Returns the file in which release 0.7.0 looks for a user's last certificate on a host.
 fn user_file(name: &str) -> String {
-    in_keys(&format!("person.{name}-cert.pub"))
+    in_keys(&format!("{}{name}-cert.pub", names::USER_FILE_PREFIX))
 }
 
 /// The certificates on the hosts, which have not been verified.
@@ -78,8 +78,9 @@ fn lacks_any(text: &str, lines: &[String]) -> bool {
 }
 
 impl Cluster {
-    /// Reads the records on the hosts of `nodes`. `users` names the users that the command is
-    /// about, whose certificates release 0.7.0 may have stored in files of their own.
+    /// Reads the records on the hosts of `nodes`, and the files in which release 0.7.0 has stored
+    /// the certificates of users. A host that still runs that release cannot list those files, and
+    /// returns only the ones of `users`, whom the command is about.
     pub(crate) fn read_records(
         &self,
         keys: &ClusterKeys,
@@ -88,7 +89,7 @@ impl Cluster {
     ) -> HostRecords {
         let mut files = names::of_trust();
         let first = files.len();
-        files.push(in_keys(ARCHIVE));
+        files.extend([in_keys(ARCHIVE), names::USER_CERTIFICATES.to_owned()]);
         files.extend(users.iter().filter(|it| is_person_name(it)).map(|name| user_file(name)));
         let wanted = Wanted { executable: None, files: &files };
         let results = in_parallel(nodes, |node| self.host.find(&NodePaths::of(node), &wanted));

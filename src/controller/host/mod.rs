@@ -146,6 +146,11 @@ pub mod names {
     /// A virtual file that lists the clusters with a node or a sidecar on the host, one per line.
     pub const INSTALLED_CLUSTERS: &str = "/survey/clusters";
 
+    /// A virtual file that joins the files in [`KEYS`] whose names begin with [`USER_FILE_PREFIX`].
+    pub(crate) const USER_CERTIFICATES: &str = "/survey/user-certificates";
+    /// Begins the name of a file that holds the last certificate of one user.
+    pub(crate) const USER_FILE_PREFIX: &str = "person.";
+
     /// A virtual file that exists while a run of `paxos-ctl` holds the host's [`LOCK`].
     pub(crate) const LOCK_HELD: &str = "/survey/lock-held";
 

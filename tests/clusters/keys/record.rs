@@ -111,6 +111,18 @@ fn copies_that_no_host_has_heard_of_agree_after_one_command_each() {
 }
 
 #[test]
+fn a_rotation_pauses_for_a_user_whom_a_copy_of_0_7_0_has_issued() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    copy(&cluster, "other");
+    ctl(&cluster, "other", "keys issue bob --role write").expect(0);
+    // Release 0.7.0 writes only a file for the user, and no record.
+    fs::remove_file(cluster.directory("node1").join("keys/certificates")).unwrap();
+    let output = ctl(&cluster, "keys", "keys rotate --ca operator -o json");
+    assert_eq!(output.expect(exit::CHANGES_PENDING).json()["holders"], json!(["bob"]));
+}
+
+#[test]
 fn issuing_needs_a_majority_of_the_hosts_or_the_flag_offline() {
     let _permit = permit::ordinary();
     let cluster = one_node();

@@ -37,6 +37,9 @@ const JOURNAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of bytes to read from the end of a log.
 const TAIL_BYTES_MAX: u64 = 4 << 20;
 
+/// The size limit of [`names::USER_CERTIFICATES`], which is the same as that of the record.
+const USER_CERTIFICATES_BYTES_MAX: usize = 16 << 20;
+
 /// Returns the node's state on this host, including the contents of `files`. If `wanted` is given,
 /// the node's executable is compared with that checksum.
 pub(crate) fn find(
@@ -139,6 +142,10 @@ fn read_file(
         let clusters = super::installed::clusters().into_iter().map(|cluster| cluster.name);
         return Ok(Some(Vec::from_iter(clusters).join("\n").into()));
     }
+    if name == names::USER_CERTIFICATES {
+        let joined = unless_hidden(unless_missing(user_certificates(paths)), other_user);
+        return context(paths, "read the certificates of users", joined);
+    }
     if name == names::LOCK_HELD {
         return Ok(crate::host::lock::is_held(&paths.path(names::LOCK)).then(Vec::new));
     }
@@ -146,6 +153,23 @@ fn read_file(
         return context(paths, "look up its accounts", found);
     }
     context(paths, format!("read {name}"), unless_hidden(paths.read(name), other_user))
+}
+
+/// Returns the contents of [`names::USER_CERTIFICATES`]. An unreadable file is skipped, because it
+/// must not hold up a revocation.
+fn user_certificates(paths: &NodePaths) -> io::Result<Vec<u8>> {
+    let keys = paths.open()?.folder(names::KEYS)?;
+    let mut joined = Vec::new();
+    for name in keys.names()?.iter().filter_map(|name| name.to_str()) {
+        if name.starts_with(names::USER_FILE_PREFIX)
+            && let Ok((line, _mode)) = keys.read(name)
+            && joined.len() + line.len() < USER_CERTIFICATES_BYTES_MAX
+        {
+            joined.extend(line);
+            joined.push(b'\n');
+        }
+    }
+    Ok(joined)
 }
 
 fn is_log_in_memory(paths: &NodePaths) -> bool {

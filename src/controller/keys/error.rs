@@ -67,6 +67,8 @@ pub enum KeysError {
     Rejected(String),
     #[error("the certificate of {0} is from a CA that was replaced; {hint}", hint = self.hint())]
     CaReplaced(String),
+    #[error("a certificate of {0} was not written by paxos-ctl; {hint}", hint = self.hint())]
+    Forged(String),
     #[error("{0} is both a node and a person; {hint}", hint = self.hint())]
     Ambiguous(String),
     /// A CA cannot be revoked, because that would invalidate every certificate it signed.
@@ -127,6 +129,7 @@ impl Advise for KeysError {
                 "keys list --all",
                 "keys renew --person {name} --recertify"
             ),
+            Self::Forged(name) => &ctl_hint!("first revoke it: {}", "keys revoke person:{name}"),
             Self::Ambiguous(_) => "specify the serial number or the key file instead",
             Self::RevokedCa { role, .. } => &ctl_hint!("replace it: {}", "keys rotate --ca {role}"),
             Self::Locked { next, .. } | Self::RevokedKey { next, .. } => &decode(next),

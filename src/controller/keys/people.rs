@@ -310,6 +310,7 @@ impl Issuer {
         let previous = self.keys.newest_certificate(name)?;
         let previous = previous.filter(|it| bundle.revokes_holder(it).is_none());
         let order = Order::chosen(now, previous.as_ref());
+        let order = order.ok_or_else(|| KeysError::Forged(name.clone()))?;
         let validity = Validity::starting(now, lifetime);
         let signed = self.sign_person(bundle, grant, &subject, validity, order)?;
         let certificate = self.keys.person_path(name, CERTIFICATE);

@@ -95,10 +95,11 @@ impl Order {
     }
 
     /// Returns the position of a new choice. It follows `previous` even if a clock is wrong.
-    pub(super) fn chosen(now: SystemTime, previous: Option<&Certificate>) -> Order {
+    /// Returns `None` if `previous` claims the last position, which only a forgery does.
+    pub(super) fn chosen(now: SystemTime, previous: Option<&Certificate>) -> Option<Order> {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let earliest = previous.map_or(0, |it| Order::of(it).chosen_at.saturating_add(1));
-        Order { chosen_at: u64::try_from(now).unwrap_or_default().max(earliest), renewals: 0 }
+        let earliest = previous.map_or(Some(0), |it| Order::of(it).chosen_at.checked_add(1))?;
+        Some(Order { chosen_at: u64::try_from(now).unwrap_or_default().max(earliest), renewals: 0 })
     }
 
     /// Returns the position of a renewal of `previous`.

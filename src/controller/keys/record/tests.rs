@@ -99,7 +99,7 @@ impl History {
                 _ => {
                     let grant = grant("bob", ROLES.choose(random).unwrap());
                     let key = keys.choose(random).unwrap();
-                    let order = Order::chosen(clock, history.chosen.as_ref());
+                    let order = Order::chosen(clock, history.chosen.as_ref()).unwrap();
                     let new = history.sign(&history.ca, (key, &grant), order, clock);
                     history.chosen.insert(new).clone()
                 }
@@ -202,12 +202,27 @@ fn nothing_that_a_host_can_make_up_changes_who_has_access() {
 }
 
 #[test]
+fn a_new_choice_follows_any_planted_certificate_or_is_refused() {
+    let history = History::new();
+    let key = new_key("").unwrap();
+    let terms = (key.public_key(), &grant("bob", "admin"));
+    for chosen_at in [0, u64::MAX / 2, u64::MAX - 1, u64::MAX] {
+        let order = Order { chosen_at, renewals: u64::MAX };
+        let planted = history.sign(&history.stolen_ca, terms, order, now());
+        match Order::chosen(now(), Some(&planted)) {
+            Some(new) => assert!(new > order, "{new} after {order}"),
+            None => assert_eq!(chosen_at, u64::MAX),
+        }
+    }
+}
+
+#[test]
 fn a_year_of_daily_renewals_leaves_a_record_that_fits_ten_thousand_times() {
     let history = History::new();
     let key = new_key("").unwrap();
     let grant = grant("application-10000", "write:application-10000/");
     let mut record = Record::default();
-    let mut order = Order::chosen(now(), None);
+    let mut order = Order::chosen(now(), None).unwrap();
     for day in 0..365 {
         let today = now() + day * 24 * HOUR;
         let mut new = Vec::new();

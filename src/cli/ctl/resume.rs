@@ -33,7 +33,9 @@ pub(super) fn resume(
         KeysCommand { cluster, left_out: &[], format: given.format }
             .continue_rotating_all(given, &wanted)
     };
-    if let Some(wanted) = Replacement::unfinished(cluster)?.filter(|_| runs.is_empty()) {
+    if runs.is_empty()
+        && let Some(wanted) = Replacement::unfinished(cluster)?
+    {
         return rotate_all(cluster, wanted);
     }
     let run = run_to_resume(cluster, runs)?;

@@ -83,18 +83,20 @@ impl Issue {
 
     /// Returns the grant to sign. A restriction that was not mentioned stays as it was `before`.
     fn grant(&self, rights: Rights, before: Option<&PersonGrant>) -> PersonGrant {
-        let addresses = before.and_then(|it| it.source_addresses.clone());
-        let command = before.and_then(|it| it.force_command.clone());
-        PersonGrant {
+        let mut grant = PersonGrant {
             name: self.name.clone(),
             rights,
-            source_addresses: (self.source_address.clone())
-                .or(addresses.filter(|_| !self.no_source_address)),
-            force_command: self
-                .force_command
-                .clone()
-                .or(command.filter(|_| !self.no_force_command)),
+            source_addresses: self.source_address.clone(),
+            force_command: self.force_command.clone(),
+        };
+        let Some(before) = before else { return grant };
+        if grant.source_addresses.is_none() && !self.no_source_address {
+            grant.source_addresses.clone_from(&before.source_addresses);
         }
+        if grant.force_command.is_none() && !self.no_force_command {
+            grant.force_command.clone_from(&before.force_command);
+        }
+        grant
     }
 
     fn lifetime(&self) -> Result<Option<Duration>, Failure> {
@@ -187,7 +189,7 @@ pub(super) fn issue(
 
     // Write the ssh_config before signing the certificate. Writing fails if a path cannot be
     // expressed in ssh_config syntax, and no certificate should be issued in that case.
-    let kept_key = subject.as_ref().filter(|_| wanted.public_key.is_none());
+    let kept_key = if wanted.public_key.is_none() { subject.as_ref() } else { None };
     let private = match kept_key {
         Some(_) => issuer.key_outside(name)?,
         None => wanted.public_key.as_deref().and_then(private_half),
@@ -198,7 +200,7 @@ pub(super) fn issue(
     if subject.is_none() && issuer.keys().must_replace_key(name, &cluster.plain_keys) {
         warnings.push(new_key_note(name));
     }
-    if let Some(key) = kept_key.filter(|_| private.is_none()) {
+    if let (Some(key), None) = (kept_key, &private) {
         warnings.push(format!(
             "{name} keeps the key {}, whose private half is not in this keys directory",
             fingerprint(key)

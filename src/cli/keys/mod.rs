@@ -92,7 +92,7 @@ pub(super) enum KeysVerb {
         #[command(flatten)]
         people: PeopleArgs,
         /// Renews the named users even if their CA has been replaced. Check their keys and
-        /// permissions first, because whoever has that CA's key may have chosen them
+        /// permissions first, because anyone with that CA's key could have chosen them
         #[arg(long)]
         recertify: bool,
         /// Deliver over the hosts' own sshd; always on, kept for compatibility

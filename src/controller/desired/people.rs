@@ -19,7 +19,7 @@ use super::groups::{Host, Setting};
 use super::problem::Fault;
 use super::values::unusable;
 use super::yaml::{Entry, Node, Value};
-use paxos_ssh_interface::transport::pki::certify::PublicKey;
+use paxos_ssh_interface::transport::pki::certify::{Algorithm, PublicKey};
 use paxos_ssh_interface::transport::pki::identity::ListedKey;
 use paxos_ssh_interface::transport::pki::rights::Rights;
 use std::collections::BTreeMap;
@@ -211,7 +211,7 @@ impl PlainKey {
 /// Returns whether `key` is an ML-DSA key. A node of release 0.7.0 cannot parse such a key, and
 /// does not start if its list of users or of CAs has one. Listing it would prevent a rollback.
 pub(super) fn is_ml_dsa(key: &PublicKey) -> bool {
-    key.algorithm().to_string().starts_with("ssh-mldsa")
+    matches!(key.algorithm(), Algorithm::MlDsa44Ed25519 | Algorithm::MlDsa87P384)
 }
 
 fn scalar(node: &Node) -> Option<String> {

@@ -490,7 +490,7 @@ fn check_binaries(cluster: &Cluster, facts: &mut Facts) {
         }
         newest.push(build.cluster_versions.1);
         let is_new = is_managed(node) && !found.log && found.unreachable.is_none();
-        let common = facts.common_binary.as_ref().filter(|_| is_new);
+        let common = if is_new { facts.common_binary.as_ref() } else { None };
         if common.is_some_and(|it| it.file.is_some()) {
             found.executable = programs::compare(cluster, node, &executable);
         }

@@ -75,7 +75,10 @@ impl Facts {
     pub(crate) fn executable(&self, cluster: &Cluster, node: &NodeSpec) -> PathBuf {
         let common = self.common_binary.as_ref().and_then(|it| it.file.clone());
         let is_new = is_managed(node) && self.nodes.get(&node.name).is_some_and(|it| !it.log);
-        common.filter(|_| is_new).unwrap_or_else(|| cluster.executable(self.state.as_ref(), node))
+        match common {
+            Some(file) if is_new => file,
+            _ => cluster.executable(self.state.as_ref(), node),
+        }
     }
 }
 

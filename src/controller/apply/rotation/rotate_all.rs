@@ -159,7 +159,9 @@ impl KeyManager<'_> {
         let known = BTreeSet::from_iter(keys.valid_people(now)?.into_iter().map(|(name, _)| name));
         let mut users = Vec::new();
         for name in self.holders(keys, CaRole::Operator)?.names().into_iter() {
-            if let Some(terms) = keys.terms_of(name)?.filter(|_| is_user(name)) {
+            if is_user(name)
+                && let Some(terms) = keys.terms_of(name)?
+            {
                 users.extend(terms.key.map(|key| LockedOut {
                     name: name.clone(),
                     permissions: terms.grant.rights.to_string(),

@@ -36,7 +36,7 @@ pub(crate) enum Subject {
 }
 
 impl Subject {
-    /// Returns `None` for a certificate that identifies nobody in `cluster`.
+    /// Returns `None` for a certificate that identifies no node or user of `cluster`.
     fn of(certificate: &Certificate, cluster: &str) -> Option<Subject> {
         let principals = || certificate.valid_principals().iter();
         if certificate.cert_type().is_host() {

@@ -109,11 +109,12 @@ comes_back() {
 # it does is the same.
 second_version() {
     local mark newest
-    mark=$(grep -aobE 'version=[0-9.]+ cluster-versions=1-[0-8];' "$PAXOS_CTL" | head -n 1)
+    mark=$(grep -aobE 'version=[0-9.]+ cluster-versions=1-[0-9];' "$PAXOS_CTL" | head -n 1)
     newest=${mark#*cluster-versions=1-}
     FIRST=${mark#*version=}
     FIRST=${FIRST%% *}
-    SECOND=$(printf '%s' "$FIRST" | tr '0-8' '9')
+    # The marker must keep its length, and the next cluster version has two digits.
+    SECOND=99.9
     cp "$PAXOS_CTL" "$PLACE/operator/second"
     printf 'version=%s cluster-versions=1-%s;' "$SECOND" $((${newest%;} + 1)) |
         dd of="$PLACE/operator/second" bs=1 seek="${mark%%:*}" conv=notrunc status=none

@@ -48,7 +48,7 @@ fn write_sample(directory: &Path) {
 
 /// Opens the sample `name` from its snapshot and from its log alone, and runs `check` on both
 /// nodes. Their stores must be equal.
-fn check_sample(name: &str, write: fn(&Path), check: fn(StoredNode)) {
+pub(crate) fn check_sample(name: &str, write: fn(&Path), check: fn(StoredNode)) {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/library").join(name);
     if std::env::var_os("WRITE_SAMPLES").is_some() && !sample.exists() {
         let fresh = tempfile::tempdir().unwrap();

@@ -9,6 +9,7 @@ mod cluster_version_5;
 mod cluster_version_6;
 mod cluster_version_7;
 mod cluster_version_8;
+mod cluster_version_9;
 mod consensus;
 mod docs;
 mod documented_client;

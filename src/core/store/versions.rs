@@ -66,5 +66,9 @@ pub const LATE_WRITES_VERSION: u16 = 8;
 /// node that still trusts the old root key needs such a bundle to verify the later ones.
 pub const FEW_BUNDLES_VERSION: u16 = 8;
 
+/// Sidecars issue salted tokens for etcd's API, which those of release 0.7.0 would refuse. Nothing
+/// changes in the log or the store.
+pub const SALTED_TOKENS_VERSION: u16 = 9;
+
 /// The highest cluster version that this release supports.
-pub const NEWEST: u16 = 8;
+pub const NEWEST: u16 = 9;

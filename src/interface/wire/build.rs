@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 /// The build marker. No fields can be added to it, because existing releases of `paxos-ctl` would
 /// reject the marker. A test checks that its cluster versions match [`CLUSTER_VERSIONS`].
 static BUILD_MARKER: &str =
-    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-8;");
+    concat!("paxos-build/1 version=", env!("CARGO_PKG_VERSION"), " cluster-versions=1-9;");
 
 /// The oldest release whose nodes, sidecars and controller work together with this release.
 pub const OLDEST_RELEASE: &str = "0.7.0";

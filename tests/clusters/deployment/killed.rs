@@ -53,7 +53,7 @@ fn a_killed_deployment_is_resumed_by_another_controller() {
     println!("a deployment was killed at {kills} of its steps");
 }
 
-/// The first deployment ends by raising the cluster version to 8, the newest. Until then, the field
+/// The first deployment ends by raising the cluster version to 9, the newest. Until then, the field
 /// `raise_to` in the state file records that this step is pending.
 #[test]
 #[ignore = "long, so .ci/run runs it; see the other tests of interrupted runs"]
@@ -74,7 +74,7 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         ctl.update_ssh_config();
         for node in NODES {
             let status = cluster.status(node).expect("the node responds");
-            assert_eq!(status["cluster_version"], 8, "after {next_command}");
+            assert_eq!(status["cluster_version"], 9, "after {next_command}");
         }
         assert!(!state().contains("raise_to"), "the raise is no longer pending");
         ctl.assert_converged(THIS_VERSION);

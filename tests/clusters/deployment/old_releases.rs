@@ -237,12 +237,12 @@ fn a_new_cluster_needs_a_supported_binary_and_a_newer_one_does_not_raise_its_ver
     fs::write(cluster.path("inventory.yaml"), with_binary(&too_old)).unwrap();
     assert!(cluster.deploy().expect(BAD_SETTINGS).output().contains("0.7.0 or later is needed"));
 
-    let up_to_8 = with_binary(paxos_ctl());
-    let up_to_9 = with_binary(&next_release::binary(&cluster));
+    let up_to_9 = with_binary(paxos_ctl());
+    let up_to_10 = with_binary(&next_release::binary(&cluster));
     let version = || cluster.status("node1").unwrap()["cluster_version"].clone();
-    cluster.deploy_inventory(&up_to_8);
-    assert_eq!(version(), 8);
-    // In an existing cluster, a newer binary does not raise the version.
     cluster.deploy_inventory(&up_to_9);
-    assert_eq!(version(), 8);
+    assert_eq!(version(), 9);
+    // In an existing cluster, a newer binary does not raise the version.
+    cluster.deploy_inventory(&up_to_10);
+    assert_eq!(version(), 9);
 }

@@ -1,7 +1,7 @@
 //! Tests `paxos-ctl rollback`, which reinstalls the binary that the nodes ran before an upgrade.
 //!
 //! A rollback is possible until the cluster version is raised to one that the previous binary does
-//! not support. Here that is version 9, which only the simulated [`next_release`] supports.
+//! not support. Here that is version 10, which only the simulated [`next_release`] supports.
 
 use super::controller::Controller;
 use super::next_release::{self, NEXT_VERSION, THIS_VERSION};
@@ -32,7 +32,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     ctl.run(RAISE_VERSION).expect(0);
     for node in NODES {
         poll_until("the version is raised", || {
-            cluster.status(node).filter(|status| status["cluster_version"] == 9)
+            cluster.status(node).filter(|status| status["cluster_version"] == 10)
         });
     }
     let output = ctl.run(ROLLBACK).expect(BAD_SETTINGS).output();
@@ -44,7 +44,7 @@ fn rollback_is_possible_until_the_version_is_raised() {
     let mut old_node = Command::new(env!("CARGO_BIN_EXE_paxos"));
     old_node.arg("node").arg("--config").arg(cluster.directory("node3").join("config.yaml"));
     let output = run(&mut old_node, b"").expect(BAD_SETTINGS).output();
-    assert!(output.contains("the cluster is at version 9"), "{output}");
+    assert!(output.contains("the cluster is at version 10"), "{output}");
     ctl.run(&["deploy", "--yes"]).expect(0);
     ctl.assert_converged(NEXT_VERSION);
 }
@@ -119,7 +119,7 @@ fn with_all_nodes_down_rollback_reads_the_version_from_the_disks() {
 
     // Raise the cluster version directly, so that the controller has no record of it.
     cluster.ctl(&upgrade).expect(0);
-    cluster.ssh("node1", "paxos version raise 9").expect(0);
+    cluster.ssh("node1", "paxos version raise 10").expect(0);
     NODES.iter().for_each(|node| cluster.kill(node));
     let output = cluster.ctl(ROLLBACK).expect(BAD_SETTINGS).output();
     assert!(output.contains("rollback is no longer possible"), "{output}");

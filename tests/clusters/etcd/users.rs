@@ -7,7 +7,9 @@ use super::{
     ANY_ID, GrpcStream, Server, all_changes, all_keys, block_on, changes_of, create_request, grant,
     log_in, one_node, put, put_with_lease, wait_until, with_timeout,
 };
+use crate::deployment::next_release::{self, THIS_VERSION};
 use crate::permit;
+use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use paxos_ssh_server::etcd::client::Client;
 use paxos_ssh_server::etcd::messages::{
     AtRevision, Contend, Done, Lease, RangeRequest, TimeToLiveRequest, TimeToLiveResponse,
@@ -16,7 +18,7 @@ use paxos_ssh_server::etcd::messages::{
 use paxos_ssh_server::etcd::methods::Method;
 use paxos_ssh_server::etcd::status::Status;
 use std::os::unix::fs::PermissionsExt;
-use support::Cluster;
+use support::{ALL_ROLES, Cluster, Quorums, free_port};
 
 /// The users file. Its byte order mark and CRLF line endings must be tolerated. `greedy` lists more
 /// permissions than the sidecar itself has.
@@ -30,6 +32,13 @@ greedy: {rights: admin}\r
 /// `secret` and the permission `write:a`.
 const TOKEN_OF_VERSION_7: &str =
     "73686f70.dc3661c77385f3795d16db4a6519b17e27a5419e08285be58854d22c865ff141";
+
+/// The tokens of release 0.7.0 at cluster version 8: for that user, and for a token file with the
+/// same password.
+const UNSALTED_TOKENS: [&str; 2] = [
+    "73686f70.5ca7555ac8940f23e13a311c3cff99114fa3760d8a6a4b006e4b3b44f79e01b3",
+    "f1ecfcd3d8cddd5f15f1a808bb1fc088b30515974c5cd7eeac8d152b18c33d12",
+];
 
 /// Starts a sidecar with [`USERS`], whose own SSH certificate may write only under `app/`. The
 /// first call for a cluster also creates the keys and files.
@@ -148,6 +157,82 @@ fn a_token_outlasts_a_change_of_permissions_and_never_carries_them() {
 
         at_narrow.token = Some(TOKEN_OF_VERSION_7.to_owned());
         try_put(&at_narrow, "a").await.unwrap();
+    });
+}
+
+/// Starts a sidecar with the user `shop` and one with a token file. Both passwords are `secret`.
+fn start_both_kinds(cluster: &Cluster) -> [Server; 2] {
+    std::fs::write(cluster.path("password"), "secret").unwrap();
+    std::fs::write(cluster.path("shop"), "shop: {rights: write, password_file: password}").unwrap();
+    [("etcd-users", "shop"), ("token-file", "password")].map(|(flag, file)| {
+        Server::sidecar_with(cluster, &[&format!("--{flag}={}", cluster.path(file).display())])
+    })
+}
+
+async fn token_from(sidecar: &Server) -> String {
+    log_in(&sidecar.grpc().await, "shop", "secret").await.unwrap().token.unwrap()
+}
+
+#[test]
+fn a_token_is_a_slow_hash_that_is_salted_with_the_cluster_and_the_user() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let id = cluster.status("node1").unwrap()["cluster_id"].as_str().unwrap().to_owned();
+    let sidecars = start_both_kinds(&cluster);
+    // These have contacted no node and seen no login when they get the tokens.
+    let others = start_both_kinds(&cluster);
+    block_on(async {
+        for (kind, prefix) in ["pbkdf2.73686f70.", "pbkdf2.."].into_iter().enumerate() {
+            let mut hash = [0; 32];
+            let (iterations, salt) = (600_000.try_into().unwrap(), format!("{prefix}{id}"));
+            pbkdf2::derive(PBKDF2_HMAC_SHA256, iterations, salt.as_bytes(), b"secret", &mut hash);
+            let digits = String::from_iter(hash.iter().map(|byte| format!("{byte:02x}")));
+            let token = token_from(&sidecars[kind]).await;
+            assert_eq!(token, format!("{prefix}{digits}"));
+
+            let mut client = others[kind].grpc().await;
+            for (token, result) in [
+                (token, Ok(())),
+                (UNSALTED_TOKENS[kind].to_owned(), Ok(())),
+                (prefix.to_owned(), Err(Status::INVALID_TOKEN)),
+                (format!("{prefix}{}", "0".repeat(64)), Err(Status::INVALID_TOKEN)),
+            ] {
+                client.token = Some(token);
+                assert_eq!(try_put(&client, "k").await, result, "{:?}", client.token);
+            }
+        }
+    });
+}
+
+/// Until the version is raised, a client may fail over to a sidecar of release 0.7.0.
+#[test]
+fn tokens_are_unsalted_at_cluster_version_8_and_watches_outlast_the_raise() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::undeployed(vec!["node1"]);
+    let binary = next_release::relabelled(&cluster, THIS_VERSION, 8);
+    let inventory = support::inventory(&[("node1", ALL_ROLES)], &[free_port()], Quorums::Majority);
+    let setting = format!("  vars:\n    paxos_binary: {}\n", binary.display());
+    cluster.deploy_inventory(&inventory.replace("  vars:\n", &setting));
+    let sidecars = start_both_kinds(&cluster);
+    block_on(async {
+        let mut watches = Vec::new();
+        for (sidecar, unsalted) in sidecars.iter().zip(UNSALTED_TOKENS) {
+            let client = log_in(&sidecar.grpc().await, "shop", "secret").await.unwrap();
+            assert_eq!(client.token.as_deref(), Some(unsalted));
+            watches.push((GrpcStream::watch(&client, changes_of("k")).await, client));
+        }
+
+        cluster.edit_inventory(|_| inventory);
+        cluster.ctl(&["upgrade", "--yes"]).expect(0);
+        cluster.ctl(&["upgrade", "--raise", "--yes"]).expect(0);
+        for sidecar in &sidecars {
+            let is_salted = async || token_from(sidecar).await.starts_with("pbkdf2.");
+            wait_until("tokens are salted", is_salted).await;
+        }
+        put(&watches[0].1, "k", "v").await;
+        for (watch, _) in &mut watches {
+            assert_eq!(watch.next::<WatchResponse>().await.events.len(), 1);
+        }
     });
 }
 

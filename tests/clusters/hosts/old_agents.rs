@@ -94,7 +94,7 @@ fn the_binary_of_the_inventory_is_the_temporary_agent() {
     // Only the start of this file looks like a binary, so it cannot run.
     let mut broken = fs::read(support::paxos_ctl()).unwrap();
     broken.truncate(64);
-    broken.extend(format!("paxos-build/1 version={THIS_VERSION} cluster-versions=1-8;").bytes());
+    broken.extend(format!("paxos-build/1 version={THIS_VERSION} cluster-versions=1-9;").bytes());
     let binary = cluster.path("broken");
     fs::write(&binary, broken).unwrap();
     ctl(&cluster, &["stop", "--yes"]).expect(0);

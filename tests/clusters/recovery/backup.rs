@@ -70,7 +70,7 @@ fn a_backup_taken_under_load_is_restored_as_a_new_cluster() {
     let saved = old.ssh("node2", "paxos snapshot save").expect(0).stdout;
     let copy = outside.path().join("copy");
     fs::write(&copy, &saved).unwrap();
-    assert_eq!(snapshot_info(&old, &copy).expect(0).json()["cluster_version"], 8);
+    assert_eq!(snapshot_info(&old, &copy).expect(0).json()["cluster_version"], 9);
 
     // `restore` rejects an existing cluster and a damaged file.
     old.ctl(&["restore", path, "--yes"]).expect(exit::BAD_SETTINGS);

@@ -9,7 +9,8 @@ use super::Etcd;
 use super::login_limit::LoginRateLimiter;
 use super::server::Connection;
 use super::tcp_port::TcpPort;
-use super::users::{Users, login_for};
+use super::tokens::{Login, Password, TokenIssuer, unsalted_token};
+use super::users::Users;
 use crate::api::http::Listener;
 use crate::api::socket::Socket;
 use crate::etcd::messages::{AuthenticateRequest, AuthenticateResponse};
@@ -23,14 +24,14 @@ use arc_swap::ArcSwapOption;
 use futures::future::BoxFuture;
 use hyper::HeaderMap;
 use paxos_ssh_interface::command::show::escape::printable;
-use sha2::{Digest, Sha256};
+use paxos_ssh_interface::wire::error::Failure;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use tokio::net::TcpStream;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// The address and identity of a connected client.
@@ -103,24 +104,20 @@ pub(super) struct Authenticator {
     /// password.
     trusts_names: bool,
     limiter: LoginRateLimiter,
-}
-
-pub(super) fn digest(parts: &[&[u8]]) -> String {
-    let start = Sha256::new().chain_update("etcd login\n");
-    hex::encode(parts.iter().fold(start, Sha256::chain_update).finalize())
+    tokens: TokenIssuer,
 }
 
 impl Authenticator {
     pub(super) fn new(method: AuthMethod, trusts_names: bool) -> Authenticator {
-        Authenticator { method, trusts_names, limiter: LoginRateLimiter::default() }
+        let limiter = LoginRateLimiter::default();
+        Authenticator { method, trusts_names, limiter, tokens: TokenIssuer::default() }
     }
 
-    /// Looks up the user that owns the token `login`. Returns the `Etcd` handle that runs calls
-    /// with that user's permissions, or `None` if the token is invalid.
-    async fn user(&self, at: &Connection, login: &[u8]) -> Result<Option<Arc<Etcd>>, Status> {
+    /// Looks up the user that owns the token `login`. Returns `None` if the token is invalid.
+    async fn user(&self, at: &Connection, login: &[u8]) -> Result<Option<Login>, Status> {
         let user = match &self.method {
             AuthMethod::Token(token) => token.with_login(login).await?,
-            AuthMethod::Users(users) => users.with_login(login),
+            AuthMethod::Users(users) => users.with_login(login).await?,
         };
         let client_info = &at.client_info;
         let is_valid = user.is_some();
@@ -148,7 +145,7 @@ impl Authenticator {
         match (given.map(|it| it.as_bytes()), &self.method, &at.client_info.name) {
             (Some(given), ..) => {
                 let login = given.strip_prefix(b"Bearer ").unwrap_or(given);
-                self.user(at, login).await?.ok_or_else(|| {
+                self.user(at, login).await?.map(|user| user.etcd).ok_or_else(|| {
                     let source = at.client_info.source;
                     throttled!(
                         warn,
@@ -170,17 +167,18 @@ impl Authenticator {
     }
 }
 
-/// Serves `Authenticate`: derives the login token from the password, and returns it if it is valid.
+/// Serves `Authenticate`: checks the password, and returns its login token.
 pub(super) async fn authenticate(
     at: &Connection,
     AuthenticateRequest { name, password }: AuthenticateRequest,
 ) -> Result<AuthenticateResponse, Status> {
     let auth = at.listener.auth.as_ref().ok_or(Status::NO_AUTHENTICATION)?;
-    let token = match &auth.method {
-        AuthMethod::Token(_) => digest(&[password.as_bytes()]),
-        AuthMethod::Users(_) => login_for(&name, password.as_bytes()),
+    // The password is correct if its unsalted token is valid, which is cheap to find out.
+    let unsalted = match &auth.method {
+        AuthMethod::Token(_) => unsalted_token(None, password.as_bytes()),
+        AuthMethod::Users(_) => unsalted_token(Some(&name), password.as_bytes()),
     };
-    if auth.user(at, token.as_bytes()).await?.is_none() {
+    let Some(login) = auth.user(at, unsalted.as_bytes()).await? else {
         // Log messages are rate-limited per user. Count all unknown names as one user, because a
         // client could otherwise flood the log by inventing names.
         let (tenant, why) = match &auth.method {
@@ -192,7 +190,9 @@ pub(super) async fn authenticate(
         };
         at.client_info.log_refusal(tenant, &format!("\"{}\" {why}", printable(name.as_bytes())));
         return Err(Status::WRONG_PASSWORD);
-    }
+    };
+    let token = Box::pin(auth.tokens.issue(&at.listener.etcd, &login.password)).await?;
+    at.client_info.login.store(Some(Arc::new(token.clone().into_bytes())));
     Ok(AuthenticateResponse { header: at.listener.etcd.header(), token })
 }
 
@@ -201,9 +201,8 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 
 /// A shared secret, read from a file, that is accepted as the password for any user name.
 ///
-/// The secret is not the same as the login token that `Authenticate` returns. The login token is a
-/// digest of the secret, so it stays valid across sidecar restarts until the secret changes. Clones
-/// share the cached digest.
+/// The secret is not the same as the login token that `Authenticate` derives from it. Clones share
+/// the cached secret.
 #[derive(Clone)]
 pub(in crate::sidecar) struct Token {
     file: PathBuf,
@@ -212,17 +211,18 @@ pub(in crate::sidecar) struct Token {
 
 /// The secret that was last read from the file.
 struct KnownToken {
-    digest: String,
+    /// Its API handle serves the clients that have logged in with this secret.
+    login: Login,
     /// When the file was read, or `None` if it must be read again.
     read: Option<Instant>,
-    /// The API handle of the clients that have logged in with this secret.
-    etcd: Arc<Etcd>,
 }
 
 impl Token {
-    pub(super) fn new(file: PathBuf, etcd: &Etcd) -> Token {
-        let known = KnownToken { digest: String::new(), read: None, etcd: etcd.for_token() };
-        Token { file, known: Arc::new(Mutex::new(known)) }
+    /// Fails if the file is unusable.
+    pub(super) async fn open(file: PathBuf, etcd: &Etcd) -> Result<Token, Failure> {
+        let password = Arc::new(Password::new(None, token::read(&file).await?));
+        let known = KnownToken { login: Login { etcd: etcd.for_token(), password }, read: None };
+        Ok(Token { file, known: Arc::new(Mutex::new(known)) })
     }
 
     /// Clears the cache, so that the next call reads the file again.
@@ -232,25 +232,24 @@ impl Token {
 
     /// Returns the current secret. If it has changed, closes the streams of the clients that logged
     /// in with the previous secret.
-    async fn current(&self) -> Result<MutexGuard<'_, KnownToken>, Status> {
+    async fn current(&self) -> Result<Login, Status> {
         let mut known = self.known.lock().await;
         if known.read.is_none_or(|read| read.elapsed() >= CACHE_TTL) {
-            let digest = digest(&[&token::read(&self.file).await?]);
-            if digest != known.digest {
-                known.etcd.revoked.cancel();
-                known.etcd = known.etcd.for_token();
-                known.digest = digest;
+            let password = Arc::new(Password::new(None, token::read(&self.file).await?));
+            if password != known.login.password {
+                known.login.etcd.revoked.cancel();
+                known.login = Login { etcd: known.login.etcd.for_token(), password };
             }
             known.read = Some(Instant::now());
         }
-        Ok(known)
+        Ok(known.login.clone())
     }
 
-    /// Returns the API handle for the login token `given`, or `None` if that token is invalid.
-    async fn with_login(&self, given: &[u8]) -> Result<Option<Arc<Etcd>>, Status> {
-        let known = self.current().await?;
-        let is_valid = bool::from(known.digest.as_bytes().ct_eq(given));
-        Ok(is_valid.then(|| Arc::clone(&known.etcd)))
+    /// Returns `None` if the login token `given` is invalid.
+    async fn with_login(&self, given: &[u8]) -> Result<Option<Login>, Status> {
+        let login = self.current().await?;
+        let is_valid = login.password.has_token(&login.etcd, given).await?;
+        Ok(is_valid.then_some(login))
     }
 
     /// Reads the file until `stop`, so that a new secret closes the streams even if no call

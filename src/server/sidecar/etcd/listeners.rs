@@ -8,9 +8,9 @@ use super::tls::TlsListener;
 use super::users::Users;
 use super::{Etcd, member};
 use crate::api::socket::Socket;
+use crate::sidecar::bind;
 use crate::sidecar::etcd_settings::{AuthSetting, Port};
 use crate::sidecar::settings::SidecarSettings;
-use crate::sidecar::{bind, token};
 use paxos_ssh_interface::log::{info, warn};
 use paxos_ssh_interface::wire::error::Failure;
 use std::sync::Arc;
@@ -101,9 +101,7 @@ async fn auth_method(
     Ok(match port.login.clone() {
         AuthSetting::None => None,
         AuthSetting::Token(file) => {
-            // Read the file once now, only to fail at startup if it is unusable.
-            token::read(&file).await?;
-            let token = Token::new(file, etcd);
+            let token = Token::open(file, etcd).await?;
             serving.spawn(token.clone().keep_reloading(etcd.stop.clone()));
             Some(AuthMethod::Token(token))
         }

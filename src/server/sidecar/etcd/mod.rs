@@ -6,9 +6,9 @@
 //!
 //! * [`listeners`] opens the listeners: a Unix socket and each [`tcp_port`]. [`tls`] performs TLS
 //!   handshakes with the certificates loaded by [`tls_files`].
-//! * [`auth`] authenticates clients against a shared token or a list of [`users`], and
-//!   [`login_limit`] rate-limits failed logins. [`import`] rejects calls until a migration from
-//!   etcd is complete.
+//! * [`auth`] authenticates clients against a shared token or a list of [`users`]. [`tokens`]
+//!   derives their login tokens, and [`login_limit`] rate-limits failed logins. [`import`] rejects
+//!   calls until a migration from etcd is complete.
 //! * [`server`] accepts connections, [`calls`] admits and routes each call, and [`bodies`] reads
 //!   and writes its messages. [`authority`] fixes a header that some clients get wrong.
 //! * [`memory`] defines the memory limits, and [`share`] tracks the resources that one user holds
@@ -37,6 +37,7 @@ mod share;
 mod tcp_port;
 mod tls;
 mod tls_files;
+mod tokens;
 mod users;
 mod watch;
 mod watcher;

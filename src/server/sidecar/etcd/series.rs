@@ -76,16 +76,20 @@ fn store_in(status: &Value) -> Option<(u64, u64)> {
     status["store"]["bytes"].as_u64().zip(status["store"]["bytes_max"].as_u64())
 }
 
-/// Returns the size of the store and its limit, given the `status` of the connected node. If that
-/// node stores no data, they come from its peers.
-pub(super) async fn store_size(cluster: &Cluster, status: &Value) -> Option<(u64, u64)> {
-    let own = store_in(status);
-    if own.is_some() || status.is_null() {
-        return own;
+/// Returns the `status` of the connected node if that node stores data, and otherwise the statuses
+/// of its peers.
+pub(super) async fn storing_nodes(cluster: &Cluster, status: &Value) -> Vec<Value> {
+    if store_in(status).is_some() || status.is_null() {
+        return vec![status.clone()];
     }
     let view = query(cluster, "paxos top --json").await;
-    let peers = view["peers"].as_array()?.iter();
-    peers.filter_map(|peer| store_in(&peer["status"])).min_by_key(|(_, limit)| *limit)
+    view["peers"].as_array().into_iter().flatten().map(|peer| peer["status"].clone()).collect()
+}
+
+/// Returns the size of the store and its limit, given the `status` of the connected node.
+pub(super) async fn store_size(cluster: &Cluster, status: &Value) -> Option<(u64, u64)> {
+    let statuses = storing_nodes(cluster, status).await;
+    statuses.iter().filter_map(store_in).min_by_key(|(_, limit)| *limit)
 }
 
 fn family(name: &str, help: &str) -> String {

@@ -5,17 +5,17 @@
 //! kube-apiserver-etcd-client: {rights: "write:/registry/,write-prefix:compact_rev_key,compact"}
 //! ```
 //!
-//! A client that logs in with a password receives a *login token*. The token consists of the user's
-//! name and a digest of the name and the password. It therefore survives restarts, and works on
-//! every sidecar with the same password. It grants nothing by itself: each call runs with the
-//! permissions that the user has at that sidecar and at that moment.
+//! A client that logs in with a password receives a [login token](super::tokens). The token grants
+//! nothing by itself: each call runs with the permissions that the user has at that sidecar and at
+//! that moment.
 //!
 //! If a password file cannot be read, that user cannot log in with a password. The exception is
 //! when the sidecar is out of file descriptors or memory: then the previous password stays valid.
 
 use super::Etcd;
-use super::auth::digest;
+use super::tokens::{Login, Password};
 use crate::etcd::members::USERS_MAX;
+use crate::etcd::status::Status;
 use crate::sidecar::token;
 use arc_swap::ArcSwap;
 use paxos_ssh_interface::command::show::escape::one_line;
@@ -29,7 +29,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use subtle::ConstantTimeEq;
 use tokio::time::sleep;
 
 /// How often the files are reloaded. This bounds the delay before a changed password or permission
@@ -45,40 +44,11 @@ const REREAD_DELAY: Duration = Duration::from_millis(200);
 type Entries = BTreeMap<String, (Delegation, Option<PathBuf>, String)>;
 
 /// A user's permissions and credentials, as loaded from the files.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq)]
 struct UserEntry {
     delegation: Delegation,
-    /// The user's login tokens, or `None` if the user can only authenticate with a certificate.
-    login: Option<Tokens>,
-}
-
-/// The login tokens that a password yields. Both are always accepted.
-#[derive(Clone, PartialEq, Eq)]
-struct Tokens {
-    current: String,
-    /// The token that a sidecar of release 0.7.0 issues at cluster version 7, and while it cannot
-    /// learn the version. It also depends on the user's permissions.
-    old: String,
-}
-
-/// Computes the login token for a user name and password, without checking that they are correct.
-pub(super) fn login_for(name: &str, password: &[u8]) -> String {
-    token_with(name, name, password)
-}
-
-fn token_with(name: &str, user: &str, password: &[u8]) -> String {
-    format!("{}.{}", hex::encode(name), digest(&[user.as_bytes(), b"\0", password]))
-}
-
-impl Tokens {
-    fn new(name: &str, delegation: &Delegation, password: &[u8]) -> Tokens {
-        let old = token_with(name, &delegation.subsystem(), password);
-        Tokens { current: login_for(name, password), old }
-    }
-
-    fn contains(&self, given: &[u8]) -> bool {
-        (self.current.as_bytes().ct_eq(given) | self.old.as_bytes().ct_eq(given)).into()
-    }
+    /// `None` if the user can only authenticate with a certificate.
+    password: Option<Arc<Password>>,
 }
 
 /// All users by name, each with the API handle that serves their calls.
@@ -145,7 +115,7 @@ async fn read(file: &Path) -> Result<Entries, Failure> {
     Ok(users)
 }
 
-/// Reads the password files, and returns the users with their login tokens. If any file is
+/// Reads the password files, and returns the users with their passwords. If any file is
 /// unusable, also returns the first error.
 async fn with_passwords(
     entries: &Entries,
@@ -154,10 +124,12 @@ async fn with_passwords(
     let mut users = BTreeMap::new();
     let mut fault = None;
     for (name, (delegation, password_file, line)) in entries {
-        let mut listed = UserEntry { delegation: delegation.clone(), login: None };
+        let mut listed = UserEntry { delegation: delegation.clone(), password: None };
         if let Some(path) = password_file {
             match token::read_secret(path).await {
-                Ok(password) => listed.login = Some(Tokens::new(name, delegation, &password)),
+                Ok(secret) => {
+                    listed.password = Some(Password::new(Some(delegation), secret).into())
+                }
                 Err(why) => {
                     let is_transient = matches!(
                         Errno::from_io_error(&why),
@@ -167,7 +139,7 @@ async fn with_passwords(
                         // Keep the previous password, unless the permissions have changed. The new
                         // permissions may be meant only for a new password.
                         let same = before.get(name).filter(|(it, _)| it.delegation == *delegation);
-                        listed.login = same.and_then(|(it, _)| it.login.clone());
+                        listed.password = same.and_then(|(it, _)| it.password.clone());
                     }
                     // Do not log the path. An operator may have put the password itself into
                     // `password_file` by mistake.
@@ -249,11 +221,15 @@ impl Users {
         self.all.load().get(name).map(|(_, etcd)| Arc::clone(etcd))
     }
 
-    /// Returns the API handle of the user whose login token is `given`.
-    pub(super) fn with_login(&self, given: &[u8]) -> Option<Arc<Etcd>> {
-        let is_given = |tokens: &Tokens| tokens.contains(given);
-        let all = self.all.load();
-        let found = all.values().find(|(listed, _)| listed.login.as_ref().is_some_and(is_given));
-        found.map(|(_, etcd)| Arc::clone(etcd))
+    /// Returns the API handle and the password of the user whose login token is `given`.
+    pub(super) async fn with_login(&self, given: &[u8]) -> Result<Option<Login>, Status> {
+        for (listed, etcd) in self.all.load_full().values() {
+            if let Some(password) = &listed.password
+                && password.has_token(&self.etcd, given).await?
+            {
+                return Ok(Some(Login { etcd: Arc::clone(etcd), password: Arc::clone(password) }));
+            }
+        }
+        Ok(None)
     }
 }

@@ -3,8 +3,8 @@
 //! The storage engine holds only the newest *row* (the value and its metadata) of each key. But
 //! every change in the history records the row that it replaced. For example, suppose that a key
 //! was written at revisions 3 and 8. A read at revision 5 needs the row written at revision 3,
-//! which the change at revision 8 has recorded. A read therefore scans all changes after the
-//! requested point, but needs no per-key index.
+//! which the change at revision 8 has recorded. A read of a range therefore scans all changes after
+//! the requested point, but needs no per-key index.
 
 use super::cost::{Meter, work_of_row};
 use super::engine::{ReadEngine, Row, Space};
@@ -70,6 +70,9 @@ impl<'a, S: ReadEngine> Past<'a, S> {
     /// Executes `read`, and subtracts the result's size in bytes from `budget`. The result may
     /// exceed the budget by one item.
     pub(super) fn read(&self, read: &RangeRead, budget: &mut usize) -> Items {
+        if let (KeyRange::Key(key), None) = (&read.keys, &read.after) {
+            return self.read_key(key, read, budget);
+        }
         let count = self.count(read);
         if read.detail == Detail::Count {
             return Items { items: Vec::new(), count, more: false };
@@ -97,6 +100,36 @@ impl<'a, S: ReadEngine> Past<'a, S> {
             {
                 selection.offer(&change.key, row);
             }
+        }
+        let (items, more) = selection.finish(budget);
+        Items { items, count, more }
+    }
+
+    /// Like [`Past::read`], for a single key. It scans the history only if the key has changed
+    /// since, and only up to the first such change.
+    fn read_key(&self, key: &[u8], read: &RangeRead, budget: &mut usize) -> Items {
+        let mut current = None;
+        self.view.rows().scan(Space::Keys, Bound::Included(key), |found, row| {
+            current = (found == key).then(|| Row::clone(row));
+            false
+        });
+        let is_unchanged = current
+            .as_ref()
+            .is_some_and(|row| split_key_value(row).0.mod_revision <= self.revision);
+        let change = if is_unchanged { None } else { self.later(read).next() };
+        let row = match change {
+            Some(_) if planted!(PastShowsOnlyUnchanged) => None,
+            Some(change) => change.before.as_ref(),
+            None => current.as_ref(),
+        };
+
+        let count = u64::from(row.is_some());
+        let mut selection = Selection::new(read, *budget);
+        if let Some(row) = row
+            && read.detail != Detail::Count
+            && self.meter.allows(selection.work_of(key, row))
+        {
+            selection.offer(key, row);
         }
         let (items, more) = selection.finish(budget);
         Items { items, count, more }

@@ -103,6 +103,10 @@ impl Console for Terminal {
         environment::variable("PAXOS_WATCH_REVISION").is_some()
     }
 
+    fn reads_file(&self) -> bool {
+        stdin::is_file()
+    }
+
     fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             // Write on another thread, so that a slow reader does not delay lease renewals or

@@ -10,7 +10,7 @@ use super::tracked::{REPEAT, Tracked, after_write, repeat_to_finish};
 use super::transfer::no_match_hint;
 use super::transfer::{EXPORT_BEGIN, EXPORT_END, Import, ImportParser, export_lines};
 use super::watch::{Batch, Pages, Watching};
-use super::{KvClient, deletion, history, undo};
+use super::{KvClient, deletion, history, replace, undo};
 use crate::command::show::answer::CommandResult;
 use crate::command::show::coordination::{event_fields, event_row, event_type};
 use crate::command::show::escape::visible_value;
@@ -47,6 +47,11 @@ pub trait Console: Sync {
     /// Returns whether an import may have no input. Normally that means that the program which
     /// writes the input has failed.
     fn expects_empty_import(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the input is a regular file. Any other input ends early if its writer fails.
+    fn reads_file(&self) -> bool {
         false
     }
 
@@ -157,8 +162,12 @@ async fn dispatch(
             Recipe::Export { prefix, revision, file: None } => {
                 return export(cluster, prefix, *revision, style, console).await;
             }
-            Recipe::Import { with_leased } => {
-                read_import(console, *with_leased).await?.write_keys(cluster).await?
+            Recipe::Import { with_leased, prune } => {
+                let import = read_import(console, *with_leased).await?;
+                match prune {
+                    Some(plan) => Box::pin(replace::run(cluster, &import, plan, console)).await?,
+                    None => import.write_keys(cluster).await?,
+                }
             }
             Recipe::Follow(_) | Recipe::Register(_) => {
                 return Err(local_only("cannot run commands"));

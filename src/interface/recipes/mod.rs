@@ -16,7 +16,7 @@
 //! * [`history`] lists past changes, and [`undo`] reverts them. [`deletion`] deletes a range and
 //!   shows the user how to undo the deletion.
 //! * [`prune`] revokes leases that have no keys or that belong to a given user.
-//! * [`transfer`] implements `export` and `import`.
+//! * [`transfer`] implements `export` and `import`, and [`replace`] implements `import --prune`.
 //! * [`key_leases`] adds the leases of keys to the JSON output of `get` and `list`.
 //! * [`detached`] warns if a put has made a key with a lease permanent.
 //! * [`remainder`] fetches the rest of a truncated response, using [`txn_results`] for a
@@ -45,6 +45,7 @@ mod prune;
 pub mod queue;
 pub mod register;
 pub mod remainder;
+mod replace;
 pub mod tracked;
 pub mod transfer;
 pub mod txn_results;

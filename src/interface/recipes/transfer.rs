@@ -19,7 +19,7 @@ use crate::files::encoding::{Decoder, check_start};
 use crate::wire::client_request::{Attach, Item, Op, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The size limit of one import transaction. An item that exceeds the limit is written in a
 /// transaction of its own.
@@ -35,7 +35,7 @@ pub const EXPORT_END: &[u8] = b"{\"export\":\"end\"}\n";
 const LINE_BYTES_MAX: usize = 16 << 20;
 
 /// The memory that a parsed key uses in addition to its bytes and those of its value.
-const KEY_MEMORY: usize = 160;
+pub(super) const KEY_MEMORY: usize = 160;
 
 /// Formats each key as one line of JSON.
 pub fn export_lines<'a>(items: impl IntoIterator<Item = &'a Item>) -> Vec<u8> {
@@ -55,11 +55,13 @@ pub fn no_match_hint(prefix: &[u8]) -> Option<String> {
 /// The parsed contents of an export.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Import {
-    keys: BTreeMap<Bytes, Bytes>,
-    /// The number of keys skipped because they had a lease.
-    skipped: u64,
+    pub(super) keys: BTreeMap<Bytes, Bytes>,
+    /// The keys that are skipped because they had a lease.
+    pub(super) skipped: BTreeSet<Bytes>,
     /// Whether the input had a line that is not blank.
     has_lines: bool,
+    /// Whether the last such line was [`EXPORT_END`].
+    pub(super) has_end: bool,
 }
 
 /// Parses an export as it arrives, so that bad input is refused at its first bad line. The
@@ -148,7 +150,9 @@ impl ImportParser {
         if object.flag("ok")? == Some(false) {
             return Err(Failure::usage("the export ended with an error here", "export again"));
         }
-        match object.text("export")?.as_deref() {
+        let marker = object.text("export")?;
+        self.import.has_end = marker.as_deref() == Some("end");
+        match marker.as_deref() {
             None => return self.add_key(object),
             Some("begin") => {
                 self.check_ended()?;
@@ -169,11 +173,12 @@ impl ImportParser {
         }
         let is_leased = object.text("lease")?.is_some();
         object.end()?;
+        self.memory += KEY_MEMORY + key.len();
         if is_leased && !self.with_leased {
-            self.import.skipped += 1;
+            self.import.skipped.insert(key);
             return Ok(());
         }
-        self.memory += KEY_MEMORY + key.len() + value.len();
+        self.memory += value.len();
         if self.import.keys.insert(key.clone(), value).is_some() {
             let message = format!("duplicate key \"{}\"", printable(&key));
             return Err(Failure::usage(message, "remove one of the two"));
@@ -261,10 +266,11 @@ impl Import {
         }
         let mut line = format!("imported {written}");
         line.extend(revision.map(|revision| format!(", revision {revision}")));
-        if self.skipped > 0 {
-            line += &format!("; left out {} with a lease (see --with-leased)", self.skipped);
+        let skipped = self.skipped.len() as u64;
+        if skipped > 0 {
+            line += &format!("; left out {skipped} with a lease (see --with-leased)");
         }
-        let fields = Fields::default().with("imported", written).with("skipped", self.skipped);
+        let fields = Fields::default().with("imported", written).with("skipped", skipped);
         Ok(CommandResult::Short(fields.with_some("revision", revision), line))
     }
 }
@@ -278,7 +284,7 @@ pub(super) fn with_progress(failure: Failure, written: u64, total: usize) -> Fai
 /// The keys and values of one transaction.
 type Batch = Vec<(Bytes, Bytes)>;
 
-fn put(key: Bytes, value: Bytes) -> Op {
+pub(super) fn put(key: Bytes, value: Bytes) -> Op {
     Op::Put { key, value: Some(value), lease: Attach::None, previous: false }
 }
 

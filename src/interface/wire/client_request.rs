@@ -10,9 +10,10 @@ use crate::command::words::operands::{
 use paxos_ssh_core::paxos::ballot::ClusterTime;
 pub(crate) use paxos_ssh_core::store::answer::{HOLDERS_BYTES_MAX, RESPONSE_BYTES_MAX};
 pub use paxos_ssh_core::store::command::Condition;
+pub(crate) use paxos_ssh_core::store::command::LARGE_VALUE_BYTES_MAX;
 pub(crate) use paxos_ssh_core::store::command::PRINCIPAL_BYTES_MAX;
 pub use paxos_ssh_core::store::command::VALUE_BYTES_MAX;
-use paxos_ssh_core::store::command::{LARGE_VALUE_BYTES_MAX, LimitError, REQUEST_ID_BYTES_MAX};
+use paxos_ssh_core::store::command::{LimitError, REQUEST_ID_BYTES_MAX};
 pub use paxos_ssh_core::store::events::Event;
 pub use paxos_ssh_core::store::events::{Events, Poll, Position};
 pub(crate) use paxos_ssh_core::store::history::CHANGE_OVERHEAD;

@@ -180,7 +180,7 @@ pub fn refusals(path: &str, query: &str, body: &[u8]) -> Vec<Failure> {
         let parts = Parts { key, body: Bytes::copy_from_slice(body), query, headers, timeout };
         match (route.read)(parts)? {
             Routed::Call(call) => call.request.check(),
-            Routed::Recipe(Recipe::Import { with_leased }, _) => {
+            Routed::Recipe(Recipe::Import { with_leased, .. }, _) => {
                 Import::parse(body, with_leased).map(drop)
             }
             Routed::Recipe(..) => Ok(()),

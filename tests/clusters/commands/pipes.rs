@@ -40,7 +40,7 @@ impl Case {
     }
 }
 
-const CASES: [Case; 7] = [
+const CASES: [Case; 8] = [
     Case::new("put k/1 -", "new\n", "k/1=new\n k/17=old"),
     Case {
         between: &["k/1=new k/17=old", "k/1=new"],
@@ -63,6 +63,14 @@ const CASES: [Case; 7] = [
                 r#"{"export":"end"}"#
             ),
             "k/1=new k/17=old",
+        )
+    },
+    Case {
+        is_checked: true,
+        ..Case::new(
+            "import --prune k/",
+            concat!(r#"{"key":"k/1","value":"new"}"#, "\n", r#"{"export":"end"}"#),
+            "k/1=new",
         )
     },
     Case::new("lock held", "x\n", BEFORE),

@@ -26,8 +26,9 @@ use tokio_util::sync::CancellationToken;
 const KEYS: usize = 260;
 
 /// The commands. `REVISION` is the revision before the keys were written, and `LEASE` is a lease.
-const COMMANDS: [&str; 12] = [
+const COMMANDS: [&str; 13] = [
     "import",
+    "import --prune k/",
     "undo --prefix k/ --to REVISION --yes",
     "lease prune 1h --yes",
     "delete --prefix k/",
@@ -153,7 +154,7 @@ impl Console for Run<'_> {
 
 fn import_lines(value: &str) -> String {
     let line = |key| format!("{}\n", json!({"key": format!("k/{key:03}"), "value": value}));
-    (0..KEYS).map(line).collect()
+    (0..KEYS).map(line).chain([r#"{"export":"end"}"#.to_owned()]).collect()
 }
 
 async fn leases(client: &Client) -> Vec<String> {

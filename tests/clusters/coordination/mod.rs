@@ -15,6 +15,7 @@ mod locks;
 mod outages;
 mod permissions;
 mod processes;
+mod pruning;
 mod pushed_events;
 mod recipes;
 mod register;

@@ -9,7 +9,8 @@ use super::operands::{
     parse_ttl, parse_value,
 };
 use super::recipe::{
-    EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, Recipe, RequestOrRecipe, WatchPlan,
+    EtcdSource, ExitBehavior, FollowPlan, HoldPlan, LockPlan, PrunePlan, Recipe, RequestOrRecipe,
+    WatchPlan,
 };
 use super::usage::{EMPTY_PREFIX, not_a_file, unexpected_argument, usage};
 use crate::wire::error::Failure;
@@ -219,10 +220,12 @@ pub(super) const EXPORT: VerbSpec = VerbSpec {
 
 pub(super) const IMPORT: VerbSpec = VerbSpec {
     name: "import",
-    forms: &["< FILE", "[PREFIX] --from-etcd ENDPOINT"],
+    forms: &["< FILE", "--prune PREFIX < FILE", "[PREFIX] --from-etcd ENDPOINT"],
     summary: "load keys from an export file, or copy them from etcd",
     flags: &[
         switch("--with-leased", "also import keys that had a lease, as permanent keys"),
+        switch("--prune", "also delete the keys under PREFIX that the input lacks"),
+        switch("--all", "with --prune '': confirm that the input replaces every key"),
         option("--from-etcd", "ENDPOINT", "copy the keys from etcd; stop all writers first"),
         switch("--add", "copy PREFIX into a store that is in use, with new revisions"),
         option("--cacert", "FILE", "the CA certificate for verifying etcd"),
@@ -230,12 +233,17 @@ pub(super) const IMPORT: VerbSpec = VerbSpec {
         option("--key", "FILE", "the private key of the client certificate"),
         option("--user", "NAME", "log in to etcd as this user"),
         option("--password-file", "FILE", "read the etcd user's password from FILE"),
-        switch("--dry-run", "only check etcd and list its users; etcd may be in use"),
+        switch(
+            "--dry-run",
+            "only show what --prune would change, or check etcd and list its users",
+        ),
         option("--client-certs", "FILE", "with --dry-run: check these etcd client certificates"),
     ],
     operands: (0, 1),
     details: "All lines and permissions are checked before any key is written. Keys get new\n\
               revisions, with up to 128 keys per revision. Other keys are not changed.\n\
+              --prune skips keys that are unchanged or have a lease. Unless the local command\n\
+              reads a file, the input must end with the line {\"export\":\"end\"}.\n\
               --from-etcd requires the admin permission and an empty store. Keys keep their\n\
               revisions and leases, and the copy is verified at the end. With --add, only\n\
               PREFIX must be empty, and keys get new revisions.",
@@ -531,18 +539,42 @@ pub(super) fn parse_export(args: &Arguments<'_>) -> Result<RequestOrRecipe, Fail
     Ok(Recipe::Export { prefix, revision: args.revision("--revision")?, file }.into())
 }
 
-pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
-    check_conflicts(args, "--from-etcd", &["--with-leased"])?;
-    let Some(endpoint) = args.value("--from-etcd") else {
-        let mut etcd_flags = ["--add", "--dry-run", "--client-certs"].into_iter().chain(ETCD_LOGIN);
-        return match etcd_flags.find(|flag| args.has(flag)) {
-            Some(flag) => Err(missing_flag(flag, "--from-etcd")),
-            None => match args.operands.first().filter(|word| *word != STDIN) {
-                Some(file) => Err(not_a_file(&IMPORT, file)),
-                None => Ok(Recipe::Import { with_leased: args.has("--with-leased") }.into()),
-            },
-        };
+/// Parses an `import` that reads its standard input.
+fn parse_import_of_input(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    let mut etcd_flags = ["--add", "--client-certs"].into_iter().chain(ETCD_LOGIN);
+    if let Some(flag) = etcd_flags.find(|flag| args.has(flag)) {
+        return Err(missing_flag(flag, "--from-etcd"));
+    }
+    let with_leased = args.has("--with-leased");
+    if args.has("--prune") {
+        return Ok(Recipe::Import { with_leased, prune: Some(parse_pruned_prefix(args)?) }.into());
+    }
+    if args.has("--dry-run") {
+        return Err(Failure::usage("--dry-run requires --prune or --from-etcd", usage(&IMPORT)));
+    }
+    if args.has("--all") {
+        return Err(missing_flag("--all", "--prune"));
+    }
+    match args.operands.first().filter(|word| *word != STDIN) {
+        Some(file) => Err(not_a_file(&IMPORT, file)),
+        None => Ok(Recipe::Import { with_leased, prune: None }.into()),
+    }
+}
+
+fn parse_pruned_prefix(args: &Arguments<'_>) -> Result<PrunePlan, Failure> {
+    let Some(prefix) = args.operands.first() else {
+        return Err(Failure::usage("--prune requires a prefix", usage(&IMPORT)));
     };
+    match (prefix.is_empty(), args.has("--all")) {
+        (true, false) => Err(Failure::usage(EMPTY_PREFIX, "to replace all these keys, add --all")),
+        (false, true) => Err(Failure::usage("--all requires an empty prefix", "leave it out")),
+        _ => Ok(PrunePlan { prefix: parse_prefix(prefix)?, is_dry: args.has("--dry-run") }),
+    }
+}
+
+pub(super) fn parse_import(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
+    check_conflicts(args, "--from-etcd", &["--with-leased", "--prune", "--all"])?;
+    let Some(endpoint) = args.value("--from-etcd") else { return parse_import_of_input(args) };
     // `--client-certs` requires both of these flags.
     let lacking = ["--dry-run", "--cacert"].into_iter().find(|flag| !args.has(flag));
     if args.has("--client-certs")

@@ -84,9 +84,18 @@ pub enum Recipe {
     Import {
         /// Whether to also import keys that had a lease. They are written without a lease.
         with_leased: bool,
+        prune: Option<PrunePlan>,
     },
     FromEtcd(Box<EtcdSource>),
     ToEtcd(Box<EtcdSource>),
+}
+
+/// The options of `import --prune`, which makes the keys under a prefix equal to the input.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PrunePlan {
+    pub prefix: Bytes,
+    /// Whether to only show the changes.
+    pub is_dry: bool,
 }
 
 /// The options of `import --from-etcd`. `export --to-etcd` uses this type too, but only the prefix

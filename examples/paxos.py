@@ -4754,17 +4754,19 @@ class BaseRegistration(ProcessBound):
         return self._has_key and lease is not None and not lease.is_lost()
 
     async def _start(self, waiting: Waiting, check: Callable[[], object] | None,
-                     interval: float) -> None:
+                     interval: float, failures_max: int) -> None:
         """Starts the background threads.
 
         Without a health check, also waits for the first write, and raises any permanent error.
         """
         if not interval > 0:
             raise ValueError("the check interval must be greater than 0")
+        if not failures_max >= 1:
+            raise ValueError("the number of check failures must be at least 1")
         try:
             if check:
                 self._healthy_until = -math.inf
-                start_thread("check", self._run_checks, check, interval)
+                start_thread("check", self._run_checks, check, interval, failures_max)
             start_thread("registration", self._keep, not check)
             if not check:
                 await self._waiters.until(waiting, lambda: self._has_tried, None)
@@ -4789,8 +4791,10 @@ class BaseRegistration(ProcessBound):
     def _pause(self, seconds: float) -> None:
         run_blocking(self._waiters.until(BLOCKING, self._should_stop, seconds))
 
-    def _run_checks(self, check: Callable[[], object], interval: float) -> None:
+    def _run_checks(self, check: Callable[[], object], interval: float, failures_max: int) -> None:
         has_raised = False
+        # The service is unhealthy until its first check has passed.
+        failures = failures_max
         while not self._should_stop():
             try:
                 passed, has_raised = bool(run_callback(check, self._ttl)), False
@@ -4798,7 +4802,9 @@ class BaseRegistration(ProcessBound):
                 if not has_raised and not self._should_stop():
                     LOG.warning("the check of the registration %r has failed: %r", self._key, error)
                 passed, has_raised, self.error = False, True, error
-            self._healthy_until = time.monotonic() + interval + self._ttl if passed else -math.inf
+            failures = 0 if passed else failures + 1
+            deadline = time.monotonic() + interval + self._ttl
+            self._healthy_until = deadline if failures < failures_max else -math.inf
             self._pause(interval)
 
     def _keep(self, is_awaited: bool) -> None:
@@ -5026,14 +5032,14 @@ class Client(BaseClient):
 
     def register(self, key: Text, value: Text, ttl: float = 15, *,
                  check: Callable[[], object] | None = None,
-                 check_interval: float = 5) -> Registration:
+                 check_interval: float = 5, check_failures: int = 1) -> Registration:
         """Registers a service by writing a key under a lease, and recreates the key if deleted.
 
-        If `check` is given, it is called every `check_interval` seconds, and the key is removed for
-        as long as the check fails.
+        If `check` is given, it is called every `check_interval` seconds. The key is removed after
+        `check_failures` failures in a row, until the check succeeds again.
         """
         registration = Registration(self, key, value, ttl)
-        run_blocking(registration._start(BLOCKING, check, check_interval))
+        run_blocking(registration._start(BLOCKING, check, check_interval, check_failures))
         return registration
 
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,

@@ -152,14 +152,14 @@ class Client(BaseClient):
 
     def register(self, key: Text, value: Text, ttl: float = 15, *,
                  check: Callable[[], object] | None = None,
-                 check_interval: float = 5) -> Registration:
+                 check_interval: float = 5, check_failures: int = 1) -> Registration:
         """Registers a service by writing a key under a lease, and recreates the key if deleted.
 
-        If `check` is given, it is called every `check_interval` seconds, and the key is removed for
-        as long as the check fails.
+        If `check` is given, it is called every `check_interval` seconds. The key is removed after
+        `check_failures` failures in a row, until the check succeeds again.
         """
         registration = Registration(self, key, value, ttl)
-        run_blocking(registration._start(BLOCKING, check, check_interval))
+        run_blocking(registration._start(BLOCKING, check, check_interval, check_failures))
         return registration
 
     def lock(self, name: Text, ttl: float = 15, wait: float | None = None, holders: int = 1, *,

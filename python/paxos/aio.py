@@ -267,15 +267,16 @@ class Client(BaseClient):
 
     def register(self, key: Text, value: Text, ttl: float = 15, *,
                  check: Callable[[], object] | None = None,
-                 check_interval: float = 5) -> Opening[Registration]:
+                 check_interval: float = 5, check_failures: int = 1) -> Opening[Registration]:
         """Registers a service by writing a key under a lease, and recreates the key if deleted.
 
-        If `check` is given, it is called every `check_interval` seconds, and the key is removed for
-        as long as the check fails.
+        If `check` is given, it is called every `check_interval` seconds. The key is removed after
+        `check_failures` failures in a row, until the check succeeds again.
         """
         async def begin() -> Registration:
             registration = Registration(self, key, value, ttl)
-            await registration._start(_IN_LOOP, check and _for_thread(check, ttl), check_interval)
+            await registration._start(_IN_LOOP, check and _for_thread(check, ttl), check_interval,
+                                      check_failures)
             return registration
         return Opening(begin())
 

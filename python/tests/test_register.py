@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import queue
 import threading
 from typing import Callable
 
@@ -56,6 +57,27 @@ def test_the_key_follows_the_check(client: Client, key: str) -> None:
             until(lambda: not client.count(key))
         goes_on.set()
         until(lambda: client.count(key))
+
+
+def test_only_enough_failures_in_a_row_remove_the_key(client: Client, key: str) -> None:
+    results: queue.Queue[bool] = queue.Queue()
+
+    def report(*passed: int) -> None:
+        for result in passed:
+            results.put(bool(result))
+        until(results.empty)
+
+    with client.watch(key) as events, client.register(
+            key, "me", 60, check=results.get, check_interval=0.05, check_failures=3):
+        report(0, 0)
+        assert not client.count(key)
+        report(1)
+        assert next(events).type == "put"
+        report(0, 0, 1, 0, 0, 1, 0, 0)
+        assert events.poll(0.5) is None
+        report(0)
+        assert next(events).type == "delete"
+    results.put(False)
 
 
 def test_it_starts_in_an_outage_and_not_with_bad_input(cluster: Cluster, client: Client,

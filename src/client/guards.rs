@@ -1,5 +1,5 @@
-//! Guards for leases, registered keys and locks. Each guard has a background task that renews the
-//! underlying lease until the guard is dropped.
+//! Guards for leases and locks. Each guard has a background task that renews the underlying lease
+//! until the guard is dropped.
 
 use super::error::Error;
 use super::kv::{Client, copy, mismatch};
@@ -9,8 +9,6 @@ use paxos_ssh_interface::command::words::operands::whole_seconds;
 use paxos_ssh_interface::command::words::recipe::LockPlan;
 use paxos_ssh_interface::recipes::lease::{HeldLease, lost, note_of_this_program};
 use paxos_ssh_interface::recipes::lock::HeldLock;
-use paxos_ssh_interface::recipes::paced::Paced;
-use paxos_ssh_interface::recipes::register::Registrar;
 use paxos_ssh_interface::wire::client_request::{Compare, LeaseId, LeaseInfo, Request, Response};
 use paxos_ssh_interface::wire::error::Failure;
 use std::sync::Arc;
@@ -57,25 +55,6 @@ impl Lease {
     /// # Errors
     /// If the cluster cannot be reached. The lease then expires after its TTL.
     pub async fn revoke(self) -> Result<(), Error> {
-        drop(self.stop);
-        Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has shut down")))?)
-    }
-}
-
-/// Keeps a key in the store. When this guard is dropped, the key is deleted in the background,
-/// unless another client has since taken over the key, for example by registering it too.
-#[derive(Debug)]
-pub struct Registration {
-    stop: DropGuard,
-    task: JoinHandle<Result<(), Failure>>,
-}
-
-impl Registration {
-    /// Ends the registration as dropping it would, but waits for the result.
-    ///
-    /// # Errors
-    /// The same as [`Lease::revoke`].
-    pub async fn withdraw(self) -> Result<(), Error> {
         drop(self.stop);
         Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has shut down")))?)
     }
@@ -182,31 +161,6 @@ impl Client {
             kept.revoke(&client).await
         });
         Ok(Lease { held_lease, lost, stop: stop.drop_guard(), task })
-    }
-
-    /// Writes a key with its own lease, and recreates the key whenever it disappears, including
-    /// after an outage. If the cluster later refuses that, a warning is logged through `tracing`.
-    ///
-    /// # Errors
-    /// Any error from the initial write.
-    pub async fn register(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: impl AsRef<[u8]>,
-        ttl: Duration,
-    ) -> Result<Registration, Error> {
-        let key = paxos_ssh_interface::command::words::operands::parse_key(key.as_ref())?;
-        let mut registrar =
-            Registrar::new(key, copy(value), whole_seconds(ttl), note_of_this_program());
-        registrar.put(&Paced::new(self)).await?;
-        let client = self.clone();
-        let stopped = CancellationToken::new();
-        let stop = stopped.clone().drop_guard();
-        let task = tokio::spawn(async move {
-            stopped.run_until_cancelled(Box::pin(registrar.keep(&client))).await;
-            registrar.withdraw(&client).await
-        });
-        Ok(Registration { stop, task })
     }
 
     /// Returns the details and keys of the lease `id`, which need not belong to this client.

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use paxos_ssh_interface::command::show::answer::Record;
 use paxos_ssh_interface::command::words::request::{TIMEOUT_DEFAULT, parse_id};
 use paxos_ssh_interface::files::environment;
-use paxos_ssh_interface::log::warn;
+use paxos_ssh_interface::log::{info, warn};
 use paxos_ssh_interface::recipes::{KvClient, PendingResponse, remainder};
 use paxos_ssh_interface::wire::client_request::{
     At, Attach, ClientRequest, Condition, Consistency, Detail, Request, Response, Scan,
@@ -442,6 +442,10 @@ impl KvClient for Client {
     /// A registration has no caller to return an error to, so it reports through the log.
     fn warn<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
         Box::pin(async move { warn!("{text}") })
+    }
+
+    fn notify<'a>(&'a self, text: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move { info!("{text}") })
     }
 }
 

@@ -43,6 +43,7 @@ pub mod members;
 #[doc(hidden)]
 pub mod node_errors;
 mod proxy_jump;
+mod registration;
 mod renewal;
 pub mod rpc;
 #[doc(hidden)]
@@ -54,12 +55,13 @@ mod watch;
 
 pub use error::Error;
 pub use failure::{Code, Failure};
-pub use guards::{Lease, Lock, LockOptions, Registration};
+pub use guards::{Lease, Lock, LockOptions};
 pub use history::{History, HistoryOptions};
 pub use kv::{Client, Entry, TIMEOUT_MAX};
 pub use paxos_ssh_interface::wire::client_request::{
     Attach, Change, Compare, Detail, Event, Item, Items, KeyRange, LeaseHolder, LeaseId, LeaseInfo,
     Op, OpResult, RangeRead, Relation, SortBy, Target, Txn, TxnResult,
 };
+pub use registration::{HealthCheck, Registration};
 pub use view::View;
 pub use watch::{Watch, WatchOptions};

@@ -25,9 +25,6 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// The timeout for a health check. If the check interval is longer, the interval is used instead.
-const CHECK_TIME: Duration = Duration::from_secs(5);
-
 /// The signals that ask a service to shut down.
 const SHUTDOWN: [Signal; 2] = [Signal::TERM, Signal::INT];
 
@@ -50,18 +47,15 @@ impl Drop for Check {
     }
 }
 
-/// Runs the health check once. `line` is its shell command, and `pause` is the check interval. The
-/// error describes how the check failed.
-async fn check(reaper: &Reaper, (line, pause): &(Vec<u8>, Duration)) -> Result<(), String> {
+/// Runs the health check once. `line` is its shell command. The error describes how it failed.
+async fn check(reaper: &Reaper, line: &[u8]) -> Result<(), String> {
     let mut shell = Command::new("/bin/sh");
-    let limit = CHECK_TIME.max(*pause);
     shell.arg("-c").arg(OsStr::from_bytes(line)).process_group(0);
     let spawned = reaper.spawn(shell.stdin(Stdio::null()).stdout(Stdio::null()));
     let run = Check(spawned.map_err(|error| format!("cannot be run ({error})"))?);
-    match timeout(limit, run.0.wait()).await {
-        Ok(0) => Ok(()),
-        Ok(status) => Err(format!("failed with {status}")),
-        Err(_) => Err(format!("took longer than {}", rounded(limit))),
+    match run.0.wait().await {
+        0 => Ok(()),
+        status => Err(format!("failed with {status}")),
     }
 }
 
@@ -98,7 +92,7 @@ pub(super) async fn run(cluster: &dyn KvClient, plan: &RegisterPlan) -> Result<u
         status = command.wait() => status,
         never = supervise => match never {},
     };
-    withdraw(cluster, &mut registrar).await;
+    registrar.withdraw_or_notify(cluster).await;
     Ok(status)
 }
 
@@ -117,7 +111,7 @@ async fn drain(
     // Only the first attempt reports its failure to the user. If that attempt succeeds, the next
     // call has nothing to remove and succeeds at once.
     let removal = async {
-        withdraw(cluster, registrar).await;
+        registrar.withdraw_or_notify(cluster).await;
         while registrar.withdraw(cluster).await.is_err() {
             sleep(WITHDRAW_RETRY_DELAY).await;
         }
@@ -144,17 +138,6 @@ async fn drain(
     cluster.notify(&message).await;
 }
 
-async fn withdraw(cluster: &dyn KvClient, registrar: &mut Registrar) {
-    if let Err(failure) = registrar.withdraw(cluster).await {
-        cluster
-            .notify(&format!(
-                "cannot remove the key, which will expire after its TTL: {}",
-                failure.message
-            ))
-            .await;
-    }
-}
-
 /// Keeps the key registered while the health check, if any, succeeds. Never returns.
 async fn keep(
     cluster: &dyn KvClient,
@@ -162,33 +145,6 @@ async fn keep(
     reaper: &Reaper,
     registrar: &mut Registrar,
 ) -> ! {
-    let Some(health_check) = &plan.check else { registrar.keep(cluster).await };
-    let mut result = check(reaper, health_check).await;
-    let next_check = async || {
-        sleep(health_check.1).await;
-        check(reaper, health_check).await
-    };
-    loop {
-        if let Err(why) = &result {
-            cluster
-                .notify(&format!(
-                    "the check {why}; the key is unregistered until the check succeeds"
-                ))
-                .await;
-            withdraw(cluster, registrar).await;
-            while next_check().await.is_err() {
-                let _was_reported = registrar.withdraw(cluster).await;
-            }
-            cluster.notify("the check succeeded").await;
-        }
-        let failing = async {
-            loop {
-                next_check().await?;
-            }
-        };
-        result = tokio::select! {
-            failed = failing => failed,
-            never = registrar.keep(cluster) => match never {},
-        };
-    }
+    let Some((line, schedule)) = &plan.check else { registrar.keep(cluster).await };
+    registrar.keep_while_healthy(cluster, &|| check(reaper, line).boxed(), *schedule).await
 }

@@ -5,8 +5,8 @@ use super::Client;
 use crate as asynchronous;
 use crate::kv::Entry;
 use crate::{
-    Attach, Compare, Error, Event, History, HistoryOptions, Item, KeyRange, LeaseId, LeaseInfo,
-    LockOptions, Txn, TxnResult, WatchOptions,
+    Attach, Compare, Error, Event, HealthCheck, History, HistoryOptions, Item, KeyRange, LeaseId,
+    LeaseInfo, LockOptions, Txn, TxnResult, WatchOptions,
 };
 use std::time::Duration;
 
@@ -223,6 +223,18 @@ impl Client {
         ttl: Duration,
     ) -> Result<Registration, Error> {
         Ok(Registration(Some(self.wait(self.client.register(key, value, ttl))?), self.clone()))
+    }
+
+    /// See [`asynchronous::Client::register_with`].
+    pub fn register_with(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+        check: HealthCheck,
+    ) -> Result<Registration, Error> {
+        let registration = self.wait(self.client.register_with(key, value, ttl, check))?;
+        Ok(Registration(Some(registration), self.clone()))
     }
 
     /// See [`asynchronous::Client::lease_info`].

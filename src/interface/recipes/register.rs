@@ -11,14 +11,43 @@ use super::lock::changed;
 use super::origin::Origin;
 use super::watch::{Pages, WatchCursor};
 use super::{KvClient, is_transient, pause, txn};
+use crate::advice::rounded;
+use crate::command::words::recipe::CheckSchedule;
 use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
 /// The retry delay after an error that an operator must fix, such as a full store.
 const REFUSED_PAUSE: Duration = Duration::from_secs(2);
+
+/// The timeout for a health check. If the check interval is longer, the interval is used instead.
+const CHECK_TIME: Duration = Duration::from_secs(5);
+
+/// Starts one run of a health check. The error completes the sentence "the check …".
+pub type Check<'a> = &'a (dyn Fn() -> BoxFuture<'a, Result<(), String>> + Sync);
+
+async fn run_check(check: Check<'_>, schedule: CheckSchedule) -> Result<(), String> {
+    let limit = CHECK_TIME.max(schedule.interval);
+    let result = timeout(limit, check()).await;
+    result.unwrap_or_else(|_| Err(format!("took longer than {}", rounded(limit))))
+}
+
+/// Repeats the check until it has failed too often in a row, and returns its last error.
+async fn until_unhealthy(check: Check<'_>, schedule: CheckSchedule) -> String {
+    let mut failures = 0;
+    loop {
+        sleep(schedule.interval).await;
+        match run_check(check, schedule).await {
+            Ok(()) => failures = 0,
+            Err(why) if failures + 1 >= schedule.failures => return why,
+            Err(_) => failures += 1,
+        }
+    }
+}
 
 /// The state of one registered key.
 #[derive(Debug)]
@@ -140,9 +169,48 @@ impl Registrar {
                         .warn(&format!("cannot keep the key registered: {message}; {hint}"))
                         .await;
                 }
-                tokio::time::sleep(REFUSED_PAUSE).await;
+                sleep(REFUSED_PAUSE).await;
             }
             pause().await;
+        }
+    }
+
+    /// Like [`Registrar::keep`], but only while the service is healthy. The key is first written
+    /// when the check succeeds. Cancel safe.
+    pub async fn keep_while_healthy(
+        &mut self,
+        cluster: &dyn KvClient,
+        check: Check<'_>,
+        schedule: CheckSchedule,
+    ) -> ! {
+        let mut failure = run_check(check, schedule).await.err();
+        loop {
+            if let Some(why) = failure {
+                let text =
+                    format!("the check {why}; the key is unregistered until the check succeeds");
+                cluster.notify(&text).await;
+                self.withdraw_or_notify(cluster).await;
+                loop {
+                    sleep(schedule.interval).await;
+                    if run_check(check, schedule).await.is_ok() {
+                        break;
+                    }
+                    let _was_reported = self.withdraw(cluster).await;
+                }
+                cluster.notify("the check succeeded").await;
+            }
+            failure = tokio::select! {
+                why = until_unhealthy(check, schedule) => Some(why),
+                never = self.keep(cluster) => match never {},
+            };
+        }
+    }
+
+    /// Like [`Registrar::withdraw`], but shows a failure to the user.
+    pub async fn withdraw_or_notify(&mut self, cluster: &dyn KvClient) {
+        if let Err(Failure { message, .. }) = self.withdraw(cluster).await {
+            let text = format!("cannot remove the key, which will expire after its TTL: {message}");
+            cluster.notify(&text).await;
         }
     }
 

@@ -99,7 +99,7 @@ fn the_prefix_equals_each_tree_and_only_the_differences_are_written() {
         let output = import("").stdout();
         assert_eq!(stored(&client, PREFIX), wanted, "round {round}");
         assert_eq!(import("").stdout().split(';').next(), Some("nothing to do"));
-        let history = client.history(KeyRange::prefix(""), &HistoryOptions::default()).unwrap();
+        let history = client.history(KeyRange::prefix(""), HistoryOptions::default()).unwrap();
         let written = Vec::from_iter(history.changes.iter().filter(|it| it.revision > revision));
         let revisions = BTreeSet::from_iter(written.iter().map(|change| change.revision)).len();
         assert_eq!((written.len(), revisions), (expected.len(), expected.len().div_ceil(128)));

@@ -6,6 +6,7 @@ use crate::{exit, permit};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs;
 use std::os::unix::process::CommandExt;
+use support::skip::skip;
 use support::{Cluster, poll_until};
 
 const PAGE: &str = include_str!("../../../docs/use/coordination.md");
@@ -85,6 +86,32 @@ fn a_service_is_discovered(cluster: &Cluster) {
     assert!(event.starts_with("delete\t") && event.ends_with("host1"), "{event}");
 }
 
+fn an_instance_is_drained(cluster: &Cluster) {
+    let [register] = code_blocks("Drain an instance");
+    let _instance = Script::start(cluster, register);
+    wait_for_key_count(cluster, "services/web/", 1);
+    for (command, instances) in
+        [("paxos put drain/web/host1 yes", 0), ("paxos delete drain/web/host1", 1)]
+    {
+        assert!(PAGE.contains(&format!("`{command}`")));
+        sh(cluster, command).expect(0);
+        wait_for_key_count(cluster, "services/web/", instances);
+    }
+}
+
+fn a_prefix_follows_a_git_repository(cluster: &Cluster) {
+    if sh(cluster, "git --version && jq -V").code() != 0 {
+        return skip("the recipe needs git and jq");
+    }
+    let [publish] = code_blocks("Keep a prefix equal to a file");
+    let create = "git init -q; mkdir config; printf 'a\\nb' > 'config/a b'; echo old > config/old";
+    sh(cluster, &format!("{create}; git add config; {publish}")).expect(0);
+    sh(cluster, &format!("git rm -qf config/old; {publish}")).expect(0);
+    let keys = sh(cluster, "paxos list config/ --keys-only").expect(0).stdout();
+    assert_eq!(keys, "config/a b\n");
+    assert_eq!(sh(cluster, "paxos get 'config/a b'").stdout().trim(), "a\nb");
+}
+
 fn a_file_is_rewritten_when_its_key_changes(cluster: &Cluster) {
     let [rewrite] = code_blocks("Rewrite a file when its key changes");
     let _rewrites = Script::start(cluster, rewrite);
@@ -105,10 +132,12 @@ fn the_recipes_work_as_typed() {
     a_cron_job_runs_on_one_host(cluster);
     a_standby_takes_over_from_the_active_service(cluster);
     a_service_is_discovered(cluster);
+    an_instance_is_drained(cluster);
     a_file_is_rewritten_when_its_key_changes(cluster);
     a_stale_fencing_token_is_refused(cluster);
     a_transaction_works_as_text_and_as_json(cluster);
     keys_are_exported_and_imported(cluster);
+    a_prefix_follows_a_git_repository(cluster);
 }
 
 fn a_stale_fencing_token_is_refused(cluster: &Cluster) {

@@ -3,9 +3,12 @@
 
 use super::{Background, one_node, sh};
 use crate::{exit, permit};
+use paxos_ssh_client::HealthCheck;
 use paxos_ssh_client::blocking::Client;
 use rustix::process::Signal;
 use std::fs;
+use std::sync::{Mutex, mpsc};
+use std::time::Duration;
 use support::{Cluster, poll_until};
 
 #[test]
@@ -14,6 +17,7 @@ fn a_service_is_registered_while_it_runs_and_is_healthy() {
     let cluster = one_node();
     let client = Client::open(cluster.ssh_config()).unwrap();
     the_key_follows_the_health_check_and_yields_to_another_instance(&cluster, &client);
+    only_enough_failures_in_a_row_remove_the_key(&cluster, &client);
     the_key_is_removed_when_the_service_exits(&cluster);
     the_service_does_not_start_without_write_permission(&cluster);
     invalid_arguments_are_rejected(&cluster);
@@ -51,7 +55,7 @@ fn the_key_follows_the_health_check_and_yields_to_another_instance(
     }
 
     // A second instance takes the key over. When that instance stops, the first recreates the key.
-    let take_over = || client.register("k", "second", std::time::Duration::from_secs(600)).unwrap();
+    let take_over = || client.register("k", "second", Duration::from_secs(600)).unwrap();
     drop(take_over());
     wait_for_value("first");
     // When the first instance stops, it does not delete the key of the second.
@@ -62,6 +66,64 @@ fn the_key_follows_the_health_check_and_yields_to_another_instance(
         (Some(exit::TERMINATED), taken.revision)
     );
     drop(second);
+}
+
+/// The results of consecutive health checks, each with whether the key must exist afterwards if
+/// three failures are needed to remove it.
+const CHECKS: [(bool, bool); 12] = [
+    (false, false),
+    (true, true),
+    (false, true),
+    (false, true),
+    (true, true),
+    (false, true),
+    (false, true),
+    (false, false),
+    (false, false),
+    (true, true),
+    (false, true),
+    (true, true),
+];
+
+fn only_enough_failures_in_a_row_remove_the_key(cluster: &Cluster, client: &Client) {
+    // `start_check` returns when the next check has begun, and `end_check` gives it a result.
+    let follow_checks = |key: &str, start_check: &dyn Fn(), end_check: &dyn Fn(bool)| {
+        start_check();
+        for (index, (passes, must_exist)) in CHECKS.into_iter().enumerate() {
+            end_check(passes);
+            start_check();
+            poll_until(&format!("{key} exists after check {index}: {must_exist}"), || {
+                (client.get(key).is_ok() == must_exist).then_some(())
+            });
+        }
+        // The key was not removed in between, where the polls could have missed it.
+        let history = sh(cluster, &format!("paxos history {key}")).expect(0).stdout();
+        assert_eq!(history.matches("delete").count(), 1, "{history}");
+    };
+
+    sh(cluster, "mkfifo started result").expect(0);
+    let _command = Background::sh(
+        cluster,
+        "paxos register by-command v --check-every 10ms --check-failures 3 \
+         --check 'echo > started; exit $(cat result)' -- cat",
+    );
+    follow_checks("by-command", &|| drop(fs::read(cluster.path("started")).unwrap()), &|passes| {
+        fs::write(cluster.path("result"), if passes { "0" } else { "1" }).unwrap();
+    });
+
+    let (started_sender, started) = mpsc::channel();
+    let (result, result_receiver) = mpsc::channel();
+    let result_receiver = Mutex::new(result_receiver);
+    let check = HealthCheck::blocking(move || {
+        started_sender.send(()).is_ok() && result_receiver.lock().unwrap().recv() == Ok(true)
+    });
+    let check = check.interval(Duration::from_millis(10)).failures(3);
+    let _registration =
+        client.register_with("by-library", "v", Duration::from_secs(60), check).unwrap();
+    follow_checks("by-library", &|| started.recv().unwrap(), &|passes| {
+        result.send(passes).unwrap()
+    });
+    drop(result);
 }
 
 fn the_key_is_removed_when_the_service_exits(cluster: &Cluster) {
@@ -79,7 +141,13 @@ fn the_service_does_not_start_without_write_permission(cluster: &Cluster) {
 }
 
 fn invalid_arguments_are_rejected(cluster: &Cluster) {
-    for invalid in ["k v", "k v true", "k -- echo x", "k v --check '' -- true"] {
+    for invalid in [
+        "k v",
+        "k v true",
+        "k -- echo x",
+        "k v --check '' -- true",
+        "k v --check true --check-failures 0 -- true",
+    ] {
         sh(cluster, &format!("paxos register {invalid}")).expect(exit::USAGE);
     }
 }

@@ -1,7 +1,7 @@
 //! Views, registrations and observers.
 
 use bytes::Bytes;
-use paxos_ssh::client::{Client, Error, Item, Registration, View, Watch, blocking};
+use paxos_ssh::client::{Client, Error, HealthCheck, Item, Registration, View, Watch, blocking};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::Deref;
@@ -14,7 +14,16 @@ functions! { Client:
 async_functions! { Client:
     fn register<K: AsRef<[u8]>, V: AsRef<[u8]>>(this: &Client, key: K, value: V, ttl: Duration)
         -> Result<Registration, Error>;
+    fn register_with<K: AsRef<[u8]>, V: AsRef<[u8]>>(
+        this: &Client, key: K, value: V, ttl: Duration, check: HealthCheck
+    ) -> Result<Registration, Error>;
 }
+
+functions! { HealthCheck:
+    fn interval(this: HealthCheck, interval: Duration) -> HealthCheck;
+    fn failures(this: HealthCheck, failures: u64) -> HealthCheck;
+}
+implements! { HealthCheck: Debug, Send, Sync }
 
 async_functions! { Registration: fn withdraw(this: Registration) -> Result<(), Error>; }
 implements! { Registration: Debug, Send, Sync, Unpin }

@@ -202,14 +202,29 @@ pub struct RegisterPlan {
     pub key: Bytes,
     pub value: Bytes,
     pub ttl_seconds: u64,
-    /// A shell command that serves as a health check, and the pause between its runs.
-    pub check: Option<(Vec<u8>, Duration)>,
+    /// A shell command that serves as a health check.
+    pub check: Option<(Vec<u8>, CheckSchedule)>,
     /// Whether the key stays registered after SIGTERM or SIGINT.
     pub keeps_until_exit: bool,
     /// How long the key stays removed after SIGTERM or SIGINT. If the child command has not exited
     /// by then, the key is registered again.
     pub drain_time: Duration,
     pub command: Vec<Vec<u8>>,
+}
+
+/// When the health check of a registration runs, and when it removes the key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CheckSchedule {
+    /// The pause between two runs.
+    pub interval: Duration,
+    /// The number of consecutive failures after which the key is removed.
+    pub failures: u64,
+}
+
+impl Default for CheckSchedule {
+    fn default() -> CheckSchedule {
+        CheckSchedule { interval: Duration::from_secs(2), failures: 1 }
+    }
 }
 
 /// The options of `history`.

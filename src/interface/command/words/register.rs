@@ -4,12 +4,10 @@
 use super::coordination::{LOCK_TTL_SECONDS, command_after};
 use super::grammar::{VerbSpec, option, switch};
 use super::operands::{Arguments, operand, parse_key, parse_ttl, parse_value};
-use super::recipe::{Recipe, RegisterPlan, RequestOrRecipe};
+use super::recipe::{CheckSchedule, Recipe, RegisterPlan, RequestOrRecipe};
 use super::usage::usage;
 use crate::wire::error::Failure;
 use std::time::Duration;
-
-const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The minimum of `--check-every`. More frequent checks would keep a CPU busy.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -30,6 +28,11 @@ pub(super) const REGISTER: VerbSpec = VerbSpec {
         option("--check", "LINE", "keep the key only while this shell command succeeds"),
         option("--check-every", "DURATION", "the interval between checks (default: 2s)"),
         option(
+            "--check-failures",
+            "N",
+            "remove the key after N failed checks in a row (default: 1)",
+        ),
+        option(
             "--drain-time",
             "DURATION",
             "register again this long after SIGTERM or SIGINT (default: 90s)",
@@ -47,9 +50,10 @@ pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     let command = command_after(args, 2)?;
     let check_line = args.value("--check");
     let interval = args.duration("--check-every")?;
+    let failures = args.number("--check-failures", 1, u64::MAX)?;
     let lacks_check = match check_line {
         Some(line) => line.trim_ascii().is_empty(),
-        None => interval.is_some(),
+        None => interval.is_some() || failures.is_some(),
     };
     if command.is_empty() {
         let hint = usage(&REGISTER);
@@ -77,11 +81,16 @@ pub(super) fn parse(args: &Arguments<'_>) -> Result<RequestOrRecipe, Failure> {
     }
 
     let ttl = args.value("--ttl").map(|word| parse_ttl(word, "--ttl")).transpose()?;
+    let defaults = CheckSchedule::default();
+    let schedule = CheckSchedule {
+        interval: interval.unwrap_or(defaults.interval),
+        failures: failures.unwrap_or(defaults.failures),
+    };
     let plan = RegisterPlan {
         key: parse_key(operand(args, 0))?,
         value: parse_value(operand(args, 1))?,
         ttl_seconds: ttl.unwrap_or(LOCK_TTL_SECONDS),
-        check: check_line.map(|line| (line.to_vec(), interval.unwrap_or(CHECK_INTERVAL))),
+        check: check_line.map(|line| (line.to_vec(), schedule)),
         keeps_until_exit,
         drain_time: drain_time.unwrap_or(DRAIN_TIME),
         command,

@@ -43,7 +43,7 @@ words_of() {
         if [ "$RUNS_SECOND" = yes ]; then other=$PAXOS_CTL RUNS_SECOND=; else RUNS_SECOND=yes; fi
         WORDS="upgrade --binary $other --yes" MOMENT=': restart'
         ;;
-    rotation) WORDS="keys rotate --ca peer" MOMENT=': stop trusting the unused peer CA' ;;
+    rotation) WORDS="keys rotate --ca peer" MOMENT=': stop trusting the old peer CA' ;;
     esac
 }
 

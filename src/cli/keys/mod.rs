@@ -27,7 +27,7 @@ use issue::{Issue, issue};
 use paxos_ssh_controller::apply::credentials_folder::folder_in_config;
 use paxos_ssh_controller::apply::nodes::exclusive::ClusterLock;
 use paxos_ssh_controller::apply::rotation::commands::KeyManager;
-use paxos_ssh_controller::apply::rotation::delivery::Delivered;
+use paxos_ssh_controller::apply::rotation::delivery::{Delivered, DeliveryState};
 use paxos_ssh_controller::apply::rotation::rotate::Goal;
 use paxos_ssh_controller::apply::rotation::rotate_all::Replacement;
 use paxos_ssh_controller::apply::runs::operation::Operation;
@@ -450,9 +450,16 @@ fn list(cluster: &Cluster, all: bool) -> Result<Reply, Failure> {
 /// Builds a reply from `text` and `json`, adding the key delivery status of each node.
 pub(super) fn delivered_reply(mut text: String, mut json: Value, delivered: &[Delivered]) -> Reply {
     let mut nodes = Vec::new();
+    let active = delivered.iter().filter(|one| one.reached == DeliveryState::Active);
+    let active: Vec<&str> = active.map(|one| one.node.as_str()).collect();
+    if !active.is_empty() {
+        text.push_str(&format!("the change is in effect on {}\n", active.join(", ")));
+    }
     for Delivered { node, reached } in delivered {
         let (word, words) = reached.describe();
-        text.push_str(&format!("{node}: {words}\n"));
+        if *reached != DeliveryState::Active {
+            text.push_str(&format!("{node}: {words}\n"));
+        }
         nodes.push(json!({"name": node, "reached": word}));
     }
     json["nodes"] = nodes.into();

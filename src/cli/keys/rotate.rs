@@ -56,13 +56,6 @@ pub(crate) fn stage() -> impl TypedValueParser<Value = Goal> {
     names.map(|name| Goal::named(&name).expect("clap validated the name"))
 }
 
-/// The part of a CA rotation that a command carries out.
-struct Rotation {
-    /// The CA to replace, or `None` to continue the unfinished rotation.
-    new_ca: Option<CaRole>,
-    goal: Goal,
-}
-
 impl KeysCommand<'_> {
     pub(super) fn rotate_what(self, what: &RotationArgs, goal: Goal) -> Result<Reply, Failure> {
         if what.ca.is_some() {
@@ -78,14 +71,16 @@ impl KeysCommand<'_> {
     }
 
     pub(crate) fn rotate_node(self, node: &str) -> Result<Reply, Failure> {
-        let epoch = self.show_plan(None)?;
+        let epoch = self.catch_up()?;
         let operation = Operation::RotateNode { node: node.to_owned(), epoch: Some(epoch) };
         let replaced = self.run(&operation, |keys, on_step| keys.rotate_node(node, on_step))?;
         let key = &replaced.key;
         let revoked = &replaced.revoked;
-        let lines = revoked.lines().join(", ");
         let epoch = revoked.epoch;
-        let text = format!("the key of {node} is {key}; revoked {lines}; trust bundle {epoch}\n");
+        let text = format!(
+            "done: the key of {node} is now {key}, and its old key is revoked (trust bundle \
+             {epoch})\n"
+        );
         let json = json!({
             "node": node,
             "key": key,
@@ -94,7 +89,12 @@ impl KeysCommand<'_> {
             "holders": replaced.holders.names(),
         });
         let mut reply = delivered_reply(text, json, &replaced.delivered);
-        if !replaced.holders.is_empty() {
+        if replaced.holders.is_empty() {
+            reply.text.push_str(&format!(
+                "next: if other machines have a copy of {}, update it\n",
+                self.cluster.keys_dir.join("known_hosts").display()
+            ));
+        } else {
             reply.text.push_str("these users accept the old key until they get new files:\n");
             reply.text.push_str(&replaced.holders.describe(self.cluster));
         }
@@ -118,7 +118,7 @@ impl KeysCommand<'_> {
     }
 
     pub(crate) fn renew_all(self, role: CaRole) -> Result<Reply, Failure> {
-        self.show_plan(None)?;
+        self.catch_up()?;
         let operation = Operation::RenewAll(role);
         let renewed = self.run(&operation, |keys, on_step| keys.renew_all(role, on_step))?;
         let text = if renewed.names.is_empty() {
@@ -134,7 +134,7 @@ impl KeysCommand<'_> {
     }
 
     pub(crate) fn rotate(self, role: CaRole, goal: Goal) -> Result<Reply, Failure> {
-        let epoch = self.show_plan(Some(Rotation { new_ca: Some(role), goal }))?;
+        let epoch = self.catch_up()?;
         let operation = Operation::RotateCa { role, goal, epoch: Some(epoch) };
         self.run_rotation(&operation, |keys, on_step| keys.rotate(role, goal, on_step))
     }
@@ -156,13 +156,13 @@ impl KeysCommand<'_> {
     }
 
     pub(crate) fn roll_back(self) -> Result<Reply, Failure> {
-        let epoch = self.show_plan(Some(Rotation { new_ca: None, goal: Goal::Undone }))?;
+        let epoch = self.catch_up()?;
         let operation = Operation::UndoRotation { epoch: Some(epoch) };
         self.run_rotation(&operation, |keys, on_step| keys.roll_back(on_step))
     }
 
     pub(crate) fn resume(self, goal: Goal, take_over: bool) -> Result<Reply, Failure> {
-        self.show_plan(Some(Rotation { new_ca: None, goal }))?;
+        self.catch_up()?;
         let work = self.run_journaled(&Operation::ResumeKeys(goal), |keys, on_step| {
             let (rotated, delivered) = keys.resume(goal, take_over, on_step)?;
             if rotated.as_ref().is_none_or(|it| !it.is_paused) {
@@ -177,11 +177,10 @@ impl KeysCommand<'_> {
         Ok(delivered_reply(String::new(), json!({}), &delivered))
     }
 
-    /// Updates the keys directory from the hosts, and prints the planned steps unless the output
-    /// format is JSON. `rotation` is `None` for an operation that is not a CA rotation, and so has
-    /// no steps to print. Returns the epoch (version) of the trust bundle that the operation starts
+    /// Updates the keys directory from the hosts, and prints what that has changed unless the output
+    /// format is JSON. Returns the epoch (version) of the trust bundle that the operation starts
     /// from.
-    fn show_plan(self, rotation: Option<Rotation>) -> Result<u64, Failure> {
+    fn catch_up(self) -> Result<u64, Failure> {
         let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
         // An error is ignored here. The operation repeats this step, and then reports the error and
         // records it in the journal.
@@ -190,17 +189,7 @@ impl KeysCommand<'_> {
             return Ok(self.cluster.existing_keys()?.trust_bundle().epoch);
         };
         if self.format == Format::Table {
-            let steps = match rotation {
-                Some(Rotation { new_ca, goal }) => {
-                    manager.plan_rotation(&catch_up, new_ca, goal)?
-                }
-                None => Vec::new(),
-            };
-            let mut text: String =
-                catch_up.notes.iter().map(|it| format!("note: {it}\n")).collect();
-            if !steps.is_empty() {
-                text.push_str(&steps_text(&steps, &self.cluster.topology.cluster));
-            }
+            let text: String = catch_up.notes.iter().map(|it| format!("note: {it}\n")).collect();
             output::stdout(text.as_bytes());
         }
         Ok(catch_up.keys.trust_bundle().epoch)
@@ -217,21 +206,19 @@ impl KeysCommand<'_> {
         } else {
             "every node"
         };
-        let text = match rotated.phase {
-            Phase::Learning => format!(
-                "{nodes} trusts the new {role} CA; the old one, {signer}, still signs; trust \
-                 bundle {epoch}\n"
-            ),
-            Phase::Switched => format!(
-                "the new {role} CA {signer} signs; the old one is still trusted; trust bundle \
-                 {epoch}\n"
-            ),
-            Phase::Returning => format!(
-                "the old {role} CA {signer} signs again; the new one is still trusted; trust \
-                 bundle {epoch}\n"
-            ),
-            _ => format!("the {role} CA is {signer}; trust bundle {epoch}\n"),
+        let ca = role.title();
+        let result = match rotated.phase {
+            Phase::Learning => {
+                format!("{nodes} trusts the new {ca}; the old one, {signer}, still signs")
+            }
+            Phase::Switched => format!("the new {ca} {signer} signs; the old one is still trusted"),
+            Phase::Returning => {
+                format!("the old {ca} {signer} signs again; the new one is still trusted")
+            }
+            _ if rotated.is_undone => format!("done: the {ca} is {signer} again"),
+            _ => format!("done: the {ca} was replaced, and is now {signer}"),
         };
+        let text = format!("{result} (trust bundle {epoch})\n");
         let json = json!({
             "authority": role.name(),
             "stage": phase_name(rotated.phase),
@@ -264,6 +251,11 @@ impl KeysCommand<'_> {
         } else if !is_settled {
             let next = ctl_hint!("continue: {}; or undo: {}\n", "keys resume", "keys rollback");
             reply.text.push_str(&next);
+        } else if !rotated.is_undone {
+            reply.text.push_str(&format!(
+                "next: back up {} again, because earlier backups lack the new key\n",
+                self.cluster.keys_dir.display()
+            ));
         }
         Ok(reply)
     }

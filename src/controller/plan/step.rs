@@ -1,5 +1,5 @@
-//! The steps that make up a deployment or a CA rotation. The `Display` text of a step appears in
-//! the printed plan, in the journal of `paxos-ctl` runs, and in the progress view.
+//! The steps that make up a deployment. The `Display` text of a step appears in the printed plan,
+//! in the journal of `paxos-ctl` runs, and in the progress view.
 
 use super::access::{Access, Change};
 use super::blocker::Blocker;
@@ -9,7 +9,6 @@ use crate::host::found::FileState;
 use crate::host::sidecar::call::Setup;
 use crate::keys::inherited::Inheritance;
 use paxos_ssh_core::paxos::members::change::RoleSet;
-use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::rights::Rights;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -205,31 +204,6 @@ impl Action {
     }
 }
 
-/// A step of a CA rotation.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum CaStep {
-    /// Makes the new CA, which signs nothing yet.
-    Create(CaRole),
-    /// Renews each certificate that expires soon, or that was signed by a CA other than the current
-    /// signer.
-    Certify,
-    /// Delivers the trust bundle with this epoch (version number), and the certificates, to all
-    /// nodes.
-    Deliver(u64),
-    /// Makes the new CA the signer.
-    Switch(CaRole),
-    /// Makes the old CA the signer again.
-    Return(CaRole),
-    /// Logs in to every running node, to verify that none still needs the CA that is being retired.
-    Prove,
-    /// Removes the CA that is being retired from the trust bundle.
-    Retire(CaRole),
-    /// Makes this node stop trusting the CA that is being retired.
-    Drop(CaRole, String),
-    /// Deletes the private key of the retired CA.
-    Settle(CaRole),
-}
-
 /// One step of a plan.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
@@ -353,24 +327,6 @@ impl fmt::Display for Step {
                 };
                 write!(f, "sidecar {nodes}: {what}")
             }
-        }
-    }
-}
-
-impl fmt::Display for CaStep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CaStep::Create(role) => write!(f, "make a new {role} CA"),
-            CaStep::Certify => f.write_str("renew outdated certificates"),
-            CaStep::Deliver(epoch) => write!(f, "deliver trust bundle {epoch} to the nodes"),
-            CaStep::Switch(role) => write!(f, "have the new {role} CA sign"),
-            CaStep::Return(role) => write!(f, "go back to the {role} CA of before"),
-            CaStep::Prove => f.write_str("make a new login at every node that runs"),
-            CaStep::Retire(role) => {
-                write!(f, "remove the unused {role} CA from the trust bundle")
-            }
-            CaStep::Drop(role, node) => write!(f, "{node}: stop trusting the unused {role} CA"),
-            CaStep::Settle(role) => write!(f, "keep the key of one {role} CA"),
         }
     }
 }

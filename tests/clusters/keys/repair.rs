@@ -26,7 +26,7 @@ fn the_root_key_alone_restores_trust_after_a_copy_was_lost_during_a_rotation() {
     cluster.kill("node2");
     cluster.kill("node3");
     let plan = cluster.keys(&["repair"]).expect(exit::USAGE).output();
-    assert!(plan.contains("make a new peer CA") && plan.contains("alice: send"), "{plan}");
+    assert!(plan.contains("create a new peer CA") && plan.contains("alice: send"), "{plan}");
     assert!(!cluster.path("keys/peer-authority").exists());
     let pid = cluster.pid("node1");
     cluster.keys(&["repair", "--yes"]).expect(0);

@@ -119,7 +119,7 @@ impl Certified {
         on_step: StepCallback<'_>,
     ) -> Result<(), Failure> {
         for name in self.nodes.iter().chain(&self.people) {
-            on_step(&format!("{name}: certified anew"))?;
+            on_step(&format!("{name}: renew its certificates"))?;
         }
         if self.signed(issuer.ensure_operator(SystemTime::now()))? == Some(true) {
             on_step(&Step::from(Action::IssueOperator).to_string())?;

@@ -11,6 +11,7 @@
 //!
 //! A node that did not receive the credentials must never be reported as updated.
 
+use super::ca_step::delivery_step;
 use super::commands::KeyManager;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
@@ -18,7 +19,6 @@ use crate::facts::members::hint_to_list;
 use crate::facts::placement::locate::found_elsewhere;
 use crate::host::wait::in_parallel;
 use crate::keys::ClusterKeys;
-use crate::plan::step::CaStep;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 
 /// Returns the hint that tells the operator to run `keys resume`; see [`KeyManager::resume`].
@@ -46,7 +46,9 @@ impl DeliveryState {
     pub fn describe(self) -> (&'static str, &'static str) {
         match self {
             DeliveryState::Active => ("active", "active"),
-            DeliveryState::OnNextStart => ("at_its_start", "stopped; active after its next start"),
+            DeliveryState::OnNextStart => {
+                ("at_its_start", "stopped; the change takes effect when it starts")
+            }
             DeliveryState::NotInstalled => {
                 ("not_installed", "not installed yet; deploy installs it")
             }
@@ -80,7 +82,7 @@ impl<'a> KeyManager<'a> {
         keys: &ClusterKeys,
         on_step: StepCallback<'_>,
     ) -> Result<Vec<Delivered>, Failure> {
-        on_step(&CaStep::Deliver(keys.trust_bundle().epoch).to_string())?;
+        on_step(&delivery_step(keys.trust_bundle().epoch))?;
         self.deliver_quietly(keys, on_step)
     }
 

@@ -18,6 +18,7 @@
 //! * `proof` checks that no node still needs a CA that is about to be dropped.
 //! * `test_cluster` simulates a cluster for unit tests.
 
+mod ca_step;
 pub mod catch_up;
 pub(crate) mod certified;
 mod clock;

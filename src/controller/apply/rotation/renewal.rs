@@ -7,6 +7,7 @@
 //! due. If it cannot reach a node or update a Kubernetes Secret, it continues with the others. The
 //! next run retries what failed.
 
+use super::ca_step::delivery_step;
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, Missed, unfinished};
@@ -19,7 +20,6 @@ use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
 use crate::facts::sidecars::Sidecar;
 use crate::keys::{ClusterKeys, Issuer, KeysError, OPERATOR};
-use crate::plan::step::CaStep;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::BTreeSet;
@@ -188,7 +188,7 @@ impl KeyManager<'_> {
         self.write_secrets_and_folders(issuer.keys(), wanted, &mut missed, on_step)?;
         on_step(&match issuer.keys() {
             keys if keys.needs_merge => "deliver the certificates to the nodes".to_owned(),
-            keys => CaStep::Deliver(keys.trust_bundle().epoch).to_string(),
+            keys => delivery_step(keys.trust_bundle().epoch),
         })?;
         let (delivered, unreached) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(unreached);
@@ -284,7 +284,7 @@ impl KeyManager<'_> {
             let key_of = |node: &NodeSpec| self.certified_key_of(issuer.keys(), node);
             let certified = self.certify_nodes(&nodes, key_of, sign)?;
             for node in revoked {
-                on_step(&format!("{node}: its key is revoked, and stays so"))?;
+                on_step(&format!("{node}: not renewed, because its key is revoked"))?;
             }
             certified
         };
@@ -382,7 +382,10 @@ mod tests {
         };
         let renewed = fixture.manager().renew_all(CaRole::Host, &mut on_step).unwrap();
         assert_eq!(renewed.names, ["n1", "n2"]);
-        assert!(steps.contains(&"n3: its key is revoked, and stays so".to_owned()), "{steps:?}");
+        assert!(
+            steps.contains(&"n3: not renewed, because its key is revoked".to_owned()),
+            "{steps:?}"
+        );
         let hosts = serials();
         assert_eq!(hosts[1], before[1]);
         assert!(hosts[0][0] != before[0][0] && hosts[0][1] != before[0][1]);

@@ -5,6 +5,7 @@
 //! All nodes change at once, because there may be no CA that they could trust in the meantime. An
 //! interrupted repair is finished by repeating it, and by restarting a node if the error says so.
 
+use super::ca_step::{RENEW_DUE, delivery_step};
 use super::commands::KeyManager;
 use super::delivery::{Delivered, Missed, unfinished};
 use super::holders::Holders;
@@ -19,7 +20,6 @@ use crate::host::{NodePaths, names};
 use crate::keys::newer::text_in;
 use crate::keys::repair::{Signer, Source, TrustRepair};
 use crate::keys::{ClusterKeys, Issuer};
-use crate::plan::step::CaStep;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::identity;
 use paxos_ssh_interface::transport::pki::trust_bundle::Bundle;
@@ -47,7 +47,9 @@ impl Repair {
         let TrustRepair { created, dropped, taken_over, .. } = &self.trust;
         let mut lines = Vec::new();
         for role in created {
-            lines.push(format!("make a new {role} CA, because no trusted one has its key here"));
+            lines.push(format!(
+                "create a new {role} CA, because this directory lacks the key of the current one"
+            ));
         }
         lines.extend(dropped.iter().map(|(print, role)| format!("revoke the {role} CA {print}")));
         for (line, Source { node, signer }) in taken_over {
@@ -56,8 +58,7 @@ impl Repair {
             ));
         }
         lines.extend(self.reset.iter().map(|node| reset_step(node)));
-        let last = [CaStep::Certify, CaStep::Deliver(self.trust.epoch())];
-        lines.extend(last.map(|step| step.to_string()));
+        lines.extend([RENEW_DUE.to_owned(), delivery_step(self.trust.epoch())]);
         lines
     }
 }
@@ -176,7 +177,7 @@ impl KeyManager<'_> {
         }
         on_step(&format!("sign trust bundle {}", repair.trust.epoch()))?;
         let signed = issuer.begin_repair(&repair.trust)?;
-        on_step(&CaStep::Certify.to_string())?;
+        on_step(RENEW_DUE)?;
         // This is the last moment at which certificates from the dropped CAs can be verified.
         let records = self.cluster.read_records(issuer.keys(), &self.nodes_not_left_out(), &[]);
         issuer.merge_certificates(records.texts())?;
@@ -197,7 +198,7 @@ impl KeyManager<'_> {
             certified = self.certify_outdated(&issuer)?;
         }
 
-        on_step(&CaStep::Deliver(repair.trust.epoch()).to_string())?;
+        on_step(&delivery_step(repair.trust.epoch()))?;
         let (delivered, undelivered) = self.deliver_to_reachable(issuer.keys(), on_step)?;
         missed.extend(undelivered.into_iter().map(|it| self.with_restart_hint(it)));
         if !missed.is_empty() {

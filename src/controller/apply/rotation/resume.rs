@@ -1,10 +1,10 @@
 //! Implements `keys resume`, which finishes an interrupted key operation.
 
+use super::ca_step::RENEW_DUE;
 use super::commands::KeyManager;
 use super::delivery::Delivered;
 use super::rotate::{Goal, Rotated};
 use crate::facts::cluster::StepCallback;
-use crate::plan::step::CaStep;
 use paxos_ssh_interface::wire::error::Failure;
 
 impl KeyManager<'_> {
@@ -34,7 +34,7 @@ impl KeyManager<'_> {
                 (Some(rotated.clone()), rotated.delivered)
             }
             None => {
-                on_step(&CaStep::Certify.to_string())?;
+                on_step(RENEW_DUE)?;
                 let certified = self.certify_outdated(&issuer)?;
                 let delivered = self.deliver(issuer.keys(), on_step)?;
                 if let Err(Failure { message, hint, .. }) = report.must_own_rotation() {

@@ -103,7 +103,7 @@ impl KeyManager<'_> {
 
         let _exclusive =
             take_over.map(|force| self.lock_hosts("keys revoke", force)).transpose()?;
-        on_step("sign a bundle of the next epoch")?;
+        on_step("sign a new trust bundle")?;
         issuer.merge()?;
         let revoked = issuer.revoke_for(target, fingerprints, cause, earliest);
         let revoked = revoked.map_err(|error| refusal(error, target))?;

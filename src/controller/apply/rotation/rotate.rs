@@ -15,15 +15,14 @@
 //! If the next stage would lock out [users](super::holders), the rotation pauses and lists them.
 //! Only `keys resume` continues from there, so that repeating a command locks nobody out.
 //!
-//! [`steps`] builds the plan that is shown to the operator. Both the plan and its execution get
-//! their steps from the function `stage`. The steps in the journal and in the output of `resume`
-//! therefore match the plan.
+//! A dry run and a real rotation both get their steps from the function `stage`, so they match.
 //!
 //! A node must never drop a CA that another node still needs, and two nodes must never be
 //! disconnected at once. The checks in [`proof`](super::proof) ensure this. As an exception, all
 //! nodes drop the new CA at once in the rollback of a cluster that has no leader (see
 //! `drop_order`).
 
+use super::ca_step::CaStep;
 use super::certified::Certified;
 use super::commands::{KeyManager, Signing};
 use super::delivery::{Delivered, DeliveryState, incomplete_delivery};
@@ -35,11 +34,9 @@ use crate::apply::nodes::guard::sort_for_rolling;
 use crate::desired::NodeSpec;
 use crate::facts::cluster::StepCallback;
 use crate::facts::observe::client::{QUERY_TIMEOUT, leader};
-use crate::facts::trust::CatchUp;
 use crate::keys::ClusterKeys;
 use crate::keys::ca_stages::Phase;
 use crate::keys::issuer::Issuer;
-use crate::plan::step::CaStep;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, Instant, SystemTime};
@@ -98,6 +95,8 @@ pub struct Rotated {
     pub holders: Holders,
     /// Whether the rotation has stopped short of its goal, because of `holders`.
     pub is_paused: bool,
+    /// Whether the rotation was rolled back, so that only the old CA is left.
+    pub is_undone: bool,
 }
 
 /// Returns the stage in which a rotation of the `role` CA pauses, and the goal that stops there.
@@ -132,23 +131,23 @@ fn stage(
     nodes: &[String],
 ) -> (Vec<CaStep>, Option<Phase>) {
     let (change, next) = match phase {
-        Phase::Settled => return (vec![CaStep::Create(role)], Some(Phase::Learning)),
+        Phase::Settled => return (vec![CaStep::Create], Some(Phase::Learning)),
         Phase::Learning if goal == Goal::Undone => {
-            return (vec![CaStep::Return(role)], Some(Phase::DroppingNew));
+            return (vec![CaStep::Return], Some(Phase::DroppingNew));
         }
         Phase::Switched if goal == Goal::Undone => {
-            return (vec![CaStep::Return(role)], Some(Phase::Returning));
+            return (vec![CaStep::Return], Some(Phase::Returning));
         }
         _ if goal.is_reached(phase) => (vec![], None),
-        Phase::Learning => (vec![CaStep::Switch(role)], Some(Phase::Switched)),
-        Phase::Switched => (vec![CaStep::Prove, CaStep::Retire(role)], Some(Phase::DroppingOld)),
-        Phase::Returning => (vec![CaStep::Prove, CaStep::Retire(role)], Some(Phase::DroppingNew)),
-        Phase::DroppingOld | Phase::DroppingNew => (vec![CaStep::Settle(role)], None),
+        Phase::Learning => (vec![CaStep::Switch], Some(Phase::Switched)),
+        Phase::Switched => (vec![CaStep::Prove, CaStep::Retire], Some(Phase::DroppingOld)),
+        Phase::Returning => (vec![CaStep::Prove, CaStep::Retire], Some(Phase::DroppingNew)),
+        Phase::DroppingOld | Phase::DroppingNew => (vec![CaStep::Settle], None),
     };
     // Every stage certifies and delivers first. Its last steps, `change`, start the next stage.
     let mut steps = vec![CaStep::Certify];
     if phase.closes_connections(role) {
-        steps.extend(nodes.iter().map(|node| CaStep::Drop(role, node.clone())));
+        steps.extend(nodes.iter().map(|node| CaStep::Drop(node.clone())));
     }
     steps.push(CaStep::Deliver(epoch));
     steps.extend(change);
@@ -176,13 +175,13 @@ pub(super) fn already_rotating(role: CaRole) -> Failure {
     Failure::new(Code::BadSettings, message, hint)
 }
 
-/// Returns all steps from one stage of a rotation to its goal.
-fn steps(role: CaRole, phase: Phase, goal: Goal, mut epoch: u64, nodes: &[String]) -> Vec<CaStep> {
+/// Describes all steps from one stage of a rotation to its goal.
+fn steps(role: CaRole, phase: Phase, goal: Goal, mut epoch: u64, nodes: &[String]) -> Vec<String> {
     let mut all = Vec::new();
     let mut next = Some(phase);
     while let Some(phase) = next {
         let (steps, after) = stage(role, phase, goal, epoch, nodes);
-        all.extend(steps);
+        all.extend(steps.iter().map(|step| step.describe(role, phase)));
         // Each stage issues a new trust bundle, so the epoch (the bundle's version) increases.
         epoch = epoch.saturating_add(1);
         next = after;
@@ -191,62 +190,6 @@ fn steps(role: CaRole, phase: Phase, goal: Goal, mut epoch: u64, nodes: &[String
 }
 
 impl KeyManager<'_> {
-    /// Returns the remaining steps of any unfinished rotation, followed by the steps of a new
-    /// rotation for `role`. If `role` is `None`, no new rotation is planned. Returns no steps if
-    /// the command would be refused.
-    pub fn plan_rotation(
-        &self,
-        CatchUp { keys, foreign_rotation, .. }: &CatchUp,
-        role: Option<CaRole>,
-        goal: Goal,
-    ) -> Result<Vec<CaStep>, Failure> {
-        let is_resumed = role.is_none();
-        let plan_from = |role, phase| -> Result<_, Failure> {
-            let mut goal = goal;
-            // End the plan at the pause if the rotation would pass it and lock users out. A resumed
-            // rotation that has already paused does not pause again.
-            if let Some((pause_phase, pause_goal)) = pause_of(role)
-                && [Phase::Settled, Phase::Learning, pause_phase].contains(&phase)
-                && ![Goal::Learned, Goal::Undone].contains(&goal)
-                && !(is_resumed && keys.has_paused(role)?)
-                && !keys.is_rotating_all()
-                && !self.holders(keys, role)?.is_empty()
-            {
-                goal = pause_goal;
-            }
-            let nodes = self.drop_order(keys, phase);
-            // `drop_order` queries the nodes to find the leader, which fails without an operator
-            // certificate. In that case, list the nodes in inventory order.
-            let nodes = nodes.unwrap_or_else(|_| self.cluster.node_names());
-            let mut steps = steps(role, phase, goal, keys.trust_bundle().epoch, &nodes);
-            // A rollback pauses too, before it tests the logins and drops the new CA.
-            if role == CaRole::Operator
-                && (goal == Goal::Undone
-                    || (phase == Phase::Returning && !keys.has_paused(role)?))
-                && let Some(at) = steps.iter().position(|step| *step == CaStep::Prove)
-                && !self.holders_of_new_ca(keys)?.is_empty()
-            {
-                steps.truncate(at);
-            }
-            Ok(steps)
-        };
-
-        let under_way = keys.rotating()?;
-        if under_way.is_some_and(|under_way| is_refused(under_way, role, goal))
-            || foreign_rotation.is_some()
-        {
-            return Ok(Vec::new());
-        }
-        let mut all = under_way.map_or(Ok(Vec::new()), |(role, phase)| plan_from(role, phase))?;
-        // A new rotation follows only if none is under way, or the last one is being rolled back.
-        if let Some(role) = role
-            && under_way.is_none_or(|(_, phase)| phase == Phase::DroppingNew)
-        {
-            all.extend(plan_from(role, Phase::Settled)?);
-        }
-        Ok(all)
-    }
-
     /// Returns the steps of a rotation up to `goal`, and the users who will need new files. Changes
     /// nothing.
     pub fn preview_rotation(
@@ -265,7 +208,7 @@ impl KeyManager<'_> {
         let nodes = self.drop_order(&keys, phase).unwrap_or_else(|_| self.cluster.node_names());
         let steps = steps(role, phase, goal, keys.trust_bundle().epoch, &nodes);
         let holders = pause_of(role).map(|_| self.holders(&keys, role)).transpose()?;
-        Ok((steps.iter().map(CaStep::to_string).collect(), holders.unwrap_or_default()))
+        Ok((steps, holders.unwrap_or_default()))
     }
 
     /// Starts or continues a rotation of the `role` CA, and stops at `goal`. If a stage fails on a
@@ -349,9 +292,9 @@ impl KeyManager<'_> {
             self.must_list_all_members()?;
 
             for step in &steps {
-                on_step(&step.to_string())?;
+                on_step(&step.describe(role, phase))?;
                 match step {
-                    CaStep::Create(_) => issuer.begin_rotation(role)?,
+                    CaStep::Create => issuer.begin_rotation(role)?,
                     CaStep::Certify => {
                         certified = self.certify_outdated(issuer)?;
                         people.extend(certified.people.iter().cloned());
@@ -372,22 +315,31 @@ impl KeyManager<'_> {
                             break;
                         }
                     }
-                    CaStep::Switch(_) => issuer.switch(role)?,
-                    CaStep::Return(_) => issuer.revert_rotation(role)?,
+                    CaStep::Switch => issuer.switch(role)?,
+                    CaStep::Return => issuer.revert_rotation(role)?,
                     CaStep::Prove => self.prove(issuer.keys(), &delivered)?,
-                    CaStep::Retire(_) => issuer.drop_ca(role)?,
-                    CaStep::Drop(_, node) => {
+                    CaStep::Retire => issuer.drop_ca(role)?,
+                    CaStep::Drop(node) => {
                         self.drop_at(issuer.keys(), self.cluster.known_node(node)?)?
                     }
-                    CaStep::Settle(_) => issuer.settle(role)?,
+                    CaStep::Settle => issuer.settle(role)?,
                 }
             }
 
             if next.is_none() || !holders.is_empty() {
                 let is_paused = next.is_some();
                 let is_unfinished = is_paused || goal.is_reached(phase);
+                let is_undone = phase == Phase::DroppingNew;
                 let phase = if is_unfinished { phase } else { Phase::Settled };
-                return Ok(Rotated { role, phase, people, delivered, holders, is_paused });
+                return Ok(Rotated {
+                    role,
+                    phase,
+                    people,
+                    delivered,
+                    holders,
+                    is_paused,
+                    is_undone,
+                });
             }
         }
     }
@@ -490,7 +442,7 @@ mod tests {
     fn a_rotation_waits_for_a_node_that_missed_its_certificates() {
         let fixture = TestCluster::new();
         let mut on_step = |step: &str| {
-            if step.contains("peer CA sign") {
+            if step.contains("switch to the new peer CA") {
                 fixture.at("n3", |host| host.misses = 1);
             }
             Ok(())
@@ -515,37 +467,21 @@ mod tests {
             .node_names()
             .iter()
             .for_each(|n| fixture.at(n, |host| host.running = false));
-        let plan = |role, goal| {
-            let manager = fixture.manager();
-            let report = manager.catch_up(&mut manager.open_issuer().unwrap()).unwrap();
-            manager.plan_rotation(&report.catch_up, role, goal).unwrap()
-        };
-        for (role, goal) in [
-            (Some(CaRole::Peer), Goal::Learned),
-            (None, Goal::Switched),
-            (None, Goal::Done),
-            (Some(CaRole::Root), Goal::Switched),
-            (None, Goal::Undone),
-        ] {
-            let manager = fixture.manager();
-            let planned = plan(role, goal);
-            let planned: Vec<String> = planned.iter().map(ToString::to_string).collect();
+        let manager = fixture.manager();
+        for role in [CaRole::Host, CaRole::Peer, CaRole::Operator, CaRole::Root] {
+            let (planned, _) = manager.preview_rotation(role, Goal::Done).unwrap();
             let mut taken = Vec::new();
             let mut on_step = |step: &str| {
+                assert!(!taken.contains(&step.to_owned()), "{step:?} is repeated");
                 taken.push(step.to_owned());
                 Ok(())
             };
-            match (role, goal) {
-                (Some(role), _) => _ = manager.rotate(role, goal, &mut on_step).unwrap(),
-                (None, Goal::Undone) => _ = manager.roll_back(&mut on_step).unwrap(),
-                (None, _) => _ = manager.resume(goal, false, &mut on_step).unwrap(),
-            }
-            assert_eq!(taken, planned, "{goal:?}");
+            manager.rotate(role, Goal::Done, &mut on_step).unwrap();
+            assert_eq!(taken, planned, "{role}");
             assert!(planned.len() >= 3, "{planned:?}");
         }
-        assert_eq!(plan(None, Goal::Done), []);
-        fixture.manager().rotate(CaRole::Peer, Goal::Learned, &mut silent).unwrap();
-        let refused = plan(Some(CaRole::Host), Goal::Done);
-        assert_eq!(refused, [], "the peer CA is being replaced");
+        manager.rotate(CaRole::Peer, Goal::Learned, &mut silent).unwrap();
+        let refused = manager.preview_rotation(CaRole::Host, Goal::Done);
+        assert!(refused.is_err(), "the peer CA is being replaced");
     }
 }

@@ -59,6 +59,14 @@ impl CaRole {
     /// All roles.
     pub const ALL: [CaRole; 4] = [CaRole::Root, CaRole::Host, CaRole::Peer, CaRole::Operator];
 
+    /// Returns what the manual calls this key, such as `host CA`.
+    pub fn title(self) -> String {
+        match self {
+            CaRole::Root => "root key".to_owned(),
+            role => format!("{role} CA"),
+        }
+    }
+
     /// Returns the role's name as used in files and messages.
     pub fn name(self) -> &'static str {
         match self {

@@ -333,17 +333,14 @@ mod tests {
         let terminal = FakeTerminal::default();
         let names = ["n1", "node20"].map(str::to_owned);
         let mut display = LiveDisplay::on(Box::new(terminal.clone()), &names);
-        display.step(None, "send the program to n1, node20");
-        display.begins("n1", "send the program");
-        display.begins("node20", "send the program");
+        display.step(None, "copy the binary to n1, node20");
+        display.begins("n1", "copy the binary");
+        display.begins("node20", "copy the binary");
         display.sent("n1", 3 << 20, 12 << 20);
         display.sent("node20", 12 << 20, 12 << 20);
         let drawn = terminal.drawn(&display);
-        assert!(drawn.contains("0s send the program to n1, node20"), "{drawn}");
-        assert!(
-            drawn.contains("n1     send the program [=====") && drawn.contains("=>"),
-            "{drawn}"
-        );
+        assert!(drawn.contains("0s copy the binary to n1, node20"), "{drawn}");
+        assert!(drawn.contains("n1     copy the binary [=====") && drawn.contains("=>"), "{drawn}");
         assert!(drawn.contains(" 3.00 MiB/12.00 MiB"), "{drawn}");
         assert!(drawn.contains(" 12.00 MiB/12.00 MiB"), "{drawn}");
         display.ends("n1");

@@ -58,7 +58,7 @@ fn check_finds_an_occupied_port_and_leaves_no_files() {
     };
     let report =
         check_locally(inventory.clone(), keys.clone(), program.clone(), &mut record_step).unwrap();
-    assert_eq!(steps, ["look at 2 hosts", "log in from each to each of 2 nodes"]);
+    assert_eq!(steps, ["inspect 2 hosts", "test the logins between 2 nodes"]);
     for node in ["n1", "n2"] {
         for check in ["reach", "program", "directory", "port", "cluster", "clock", "link"] {
             let result = result_of(&report.rows, node, check);

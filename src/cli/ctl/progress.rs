@@ -239,7 +239,7 @@ mod tests {
         let reported = BTreeMap::new();
         let run = ShownRun { id: None, nodes, mode, step: None, reported };
         assert_eq!(run.split("n2: install executable: x"), (Some("n2"), "install executable: x"));
-        for step in ["left out: n1: cannot log in", "n3: start", "send the program to n1", ""] {
+        for step in ["left out: n1: cannot log in", "n3: start", "copy the binary to n1", ""] {
             assert_eq!(run.split(step), (None, step));
         }
     }

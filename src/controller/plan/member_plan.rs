@@ -379,12 +379,12 @@ mod tests {
         });
         let roles = "catch up and become learner, acceptor, proposer";
         let joins = |node: &str| {
-            ["add to the members", "start with an empty log", roles].map(|s| format!("{node}: {s}"))
+            ["add as a member", "start with an empty log", roles].map(|s| format!("{node}: {s}"))
         };
         let found = steps(&some_nodes(5, ""), &facts);
         let (install, join) = found.split_at(found.len() - 6);
         assert_eq!(join, [joins("n4"), joins("n5")].concat());
-        let installed = ["send the program to n4, n5", "certify n4, n5"];
+        let installed = ["copy the binary to n4, n5", "issue the certificates of n4, n5"];
         assert_eq!(install[..2], installed);
         assert!(install.iter().all(|step| !step.contains("start")), "{install:?}");
 
@@ -412,13 +412,13 @@ mod tests {
         assert_eq!((made.steps.len(), made.blockers.len(), made.notes.len()), (0, 0, 2));
         assert!(made.notes[0].contains("--remove n4"), "{:?}", made.notes);
         facts.options.remove = vec!["n5".to_owned()];
-        assert_eq!(steps(&three_nodes(), &facts), ["n5: remove from the members"]);
+        assert_eq!(steps(&three_nodes(), &facts), ["n5: remove from the cluster"]);
         let found = HostState { running: Some(15), directory: true, ..HostState::default() };
         facts.leaving = [("n5".to_owned(), Ok(found))].into();
         facts.options.purge = true;
         assert_eq!(
             steps(&three_nodes(), &facts),
-            ["n5: remove from the members", "n5: stop and delete its data"]
+            ["n5: remove from the cluster", "n5: stop and delete its data"]
         );
         assert!(check_options(&three_nodes(), &facts).is_ok());
         let refused = check_options(&some_nodes(5, ""), &facts).unwrap_err();
@@ -436,10 +436,10 @@ mod tests {
         facts.leaving = ["n4", "n5"].map(|node| (node.to_owned(), found())).into();
         facts.options.remove = vec!["n4".to_owned(), "n5".to_owned()];
         let expected = [
-            "n4: remove from the members",
-            "n5: remove from the members",
-            "n4: stop; its data stays",
-            "n5: stop; its data stays",
+            "n4: remove from the cluster",
+            "n5: remove from the cluster",
+            "n4: stop, and keep its data",
+            "n5: stop, and keep its data",
         ];
         assert_eq!(steps(&three_nodes(), &facts), expected);
 
@@ -526,7 +526,7 @@ mod tests {
             f.options.replace = vec!["n2".to_owned()];
         });
         let found = steps(&three_nodes(), &facts);
-        let last = ["start with an empty log", "catch up and vote again, as a new voter"];
+        let last = ["start with an empty log", "catch up, and rejoin as a new voter"];
         assert_eq!(found[found.len() - 2..], last.map(|step| format!("n2: {step}")));
         assert_eq!(found.iter().filter(|step| step.contains("start")).count(), 1, "{found:?}");
 
@@ -536,7 +536,7 @@ mod tests {
         let found = steps(&three_nodes(), &Facts { reported: Some(reported), ..facts });
         let last = ["move to 127.0.0.1:2", last[0], last[1]].map(|step| format!("n2: {step}"));
         assert_eq!(found[found.len() - 3..], last);
-        assert!(found.contains(&"n2: install keys and certificates, settings".to_owned()));
+        assert!(found.contains(&"n2: install keys, certificates and settings".to_owned()));
     }
 
     #[test]
@@ -573,7 +573,7 @@ mod tests {
         assert_eq!(steps(&three_nodes(), &wide), [""; 0]);
         wide.options.remove = vec!["n5".to_owned()];
         let four = some_nodes(4, ", paxos_quorum_phase1: 3, paxos_quorum_phase2: 2");
-        let expected = [set(3, 3), "n5: remove from the members".to_owned(), set(3, 2)];
+        let expected = [set(3, 3), "n5: remove from the cluster".to_owned(), set(3, 2)];
         assert_eq!(steps(&four, &wide), expected);
     }
 }

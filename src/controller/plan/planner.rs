@@ -341,18 +341,18 @@ pub(crate) mod tests {
     fn a_new_cluster_is_formed_before_any_node_gets_a_genesis_or_starts() {
         let each = |what: &str| ["n1", "n2", "n3"].map(|node| format!("{node}: {what}"));
         let mut expected = [
-            "make the root key, three CAs and the bundle",
-            "send the program to n1, n2, n3",
-            "certify n1, n2, n3",
-            "issue the operator's certificate",
-            "create the cluster's identity",
+            "create the root key, the three CAs and the trust bundle",
+            "copy the binary to n1, n2, n3",
+            "issue the certificates of n1, n2, n3",
+            "issue the certificate of the admin user \"operator\"",
+            "create the cluster's ID and first list of members",
         ]
         .map(str::to_owned)
         .to_vec();
-        expected.extend(each("install keys and certificates, settings"));
-        expected.extend(each("install the cluster's identity"));
+        expected.extend(each("install keys, certificates and settings"));
+        expected.extend(each("install the cluster's ID and first list of members"));
         expected.extend(each("start"));
-        expected.push("wait for n1, n2, n3 and a leader".to_owned());
+        expected.push("wait for n1, n2, n3 to reach a leader".to_owned());
         expected.push(Step::from(Action::Raise(Build::own().cluster_versions.1)).to_string());
         assert_eq!(steps(&Facts::default()), expected);
     }
@@ -362,12 +362,12 @@ pub(crate) mod tests {
         type Change = fn(&mut Facts);
         let raise = Step::from(Action::Raise(Build::own().cluster_versions.1)).to_string();
         let unfinished = [
-            "n2: install the cluster's identity",
-            "n3: install the cluster's identity",
+            "n2: install the cluster's ID and first list of members",
+            "n3: install the cluster's ID and first list of members",
             "n1: start",
             "n2: start",
             "n3: start",
-            "wait for n1, n2, n3 and a leader",
+            "wait for n1, n2, n3 to reach a leader",
             &raise,
         ];
         let table: Vec<(&str, Change, &[&str])> = vec![
@@ -375,21 +375,21 @@ pub(crate) mod tests {
             (
                 "after a reboot",
                 |f| f.nodes.values_mut().for_each(|n| n.running = None),
-                &["n1: start", "n2: start", "n3: start", "wait for n1, n2, n3 and a leader"],
+                &["n1: start", "n2: start", "n3: start", "wait for n1, n2, n3 to reach a leader"],
             ),
             (
                 "one stopped",
                 |f| at(f, "n2").running = None,
-                &["n2: start", "wait for n2 and a leader"],
+                &["n2: start", "wait for n2 to reach a leader"],
             ),
             (
                 "a new executable: the leader comes last",
                 |f| f.nodes.values_mut().for_each(|n| n.executable = FileState::Differs),
                 &[
-                    "send the program to n1, n2, n3",
-                    "n2: restart with what was installed",
-                    "n3: restart with what was installed",
-                    "n1: restart with what was installed",
+                    "copy the binary to n1, n2, n3",
+                    "n2: restart to use the new files",
+                    "n3: restart to use the new files",
+                    "n1: restart to use the new files",
                 ],
             ),
             (
@@ -398,9 +398,13 @@ pub(crate) mod tests {
                     at(f, "n3").settings = FileState::Differs;
                     at(f, "n3").running = None;
                 },
-                &["n3: install settings", "n3: start", "wait for n3 and a leader"],
+                &["n3: install settings", "n3: start", "wait for n3 to reach a leader"],
             ),
-            ("operator", |f| f.operator = false, &["issue the operator's certificate"]),
+            (
+                "operator",
+                |f| f.operator = false,
+                &["issue the certificate of the admin user \"operator\""],
+            ),
             (
                 "other keys of nodes that run: no restart",
                 |f| {
@@ -409,14 +413,14 @@ pub(crate) mod tests {
                     at(f, "n2").settings = FileState::Differs;
                 },
                 &[
-                    "certify n1, n2, n3",
+                    "issue the certificates of n1, n2, n3",
                     "n1: install keys and certificates",
-                    "n2: install keys and certificates, settings",
+                    "n2: install keys, certificates and settings",
                     "n3: install keys and certificates",
                     "n1: start",
-                    "n3: load the installed keys",
-                    "wait for n1 and a leader",
-                    "n2: restart with what was installed",
+                    "n3: reload keys and certificates",
+                    "wait for n1 to reach a leader",
+                    "n2: restart to use the new files",
                 ],
             ),
             (
@@ -434,14 +438,14 @@ pub(crate) mod tests {
                     "n3: install settings",
                     "n1: start",
                     "n2: reload settings",
-                    "wait for n1 and a leader",
-                    "n3: restart with what was installed",
+                    "wait for n1 to reach a leader",
+                    "n3: restart to use the new files",
                 ],
             ),
             (
                 "a node that was not told of the newest bundle on its host",
                 |f| at(f, "n2").behind = true,
-                &["n2: load the installed keys"],
+                &["n2: reload keys and certificates"],
             ),
             (
                 "a controller that died before it handed out all",

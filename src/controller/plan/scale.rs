@@ -196,7 +196,7 @@ mod tests {
         let steps = plan_nodes(&topology, &facts).steps;
         let steps: Vec<String> = steps.iter().map(ToString::to_string).collect();
         assert!(steps[0].starts_with("n4: catch up and become learner, acceptor"), "{steps:?}");
-        assert_eq!(steps[1..], ["n1: remove from the members"]);
+        assert_eq!(steps[1..], ["n1: remove from the cluster"]);
     }
 
     #[test]

@@ -257,60 +257,64 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nodes = self.nodes.join(", ");
         match &self.action {
-            Action::CreateKeys => f.write_str("make the root key, three CAs and the bundle"),
-            Action::SendProgram => write!(f, "send the program to {nodes}"),
-            Action::Merge(epoch) => write!(f, "sign the merged trust bundle {epoch}"),
-            Action::InheritRevocations(_) => f.write_str("revoke the keys that were revoked"),
-            Action::Certify => write!(f, "certify {nodes}"),
-            Action::IssueOperator => f.write_str("issue the operator's certificate"),
-            Action::Form => f.write_str("create the cluster's identity"),
-            Action::Install { keys, settings } => {
-                let parts = [
-                    keys.then_some("keys and certificates"),
-                    settings.as_ref().map(|_| "settings"),
-                ];
-                write!(
-                    f,
-                    "{nodes}: install {}",
-                    Vec::from_iter(parts.into_iter().flatten()).join(", ")
-                )
+            Action::CreateKeys => {
+                f.write_str("create the root key, the three CAs and the trust bundle")
             }
-            Action::SetAccess(_) => write!(f, "{nodes}: set who may do what"),
-            Action::GiveGenesis => write!(f, "{nodes}: install the cluster's identity"),
+            Action::SendProgram => write!(f, "copy the binary to {nodes}"),
+            Action::Merge(epoch) => write!(f, "sign the merged trust bundle {epoch}"),
+            Action::InheritRevocations(_) => {
+                f.write_str("revoke what the original cluster had revoked")
+            }
+            Action::Certify => write!(f, "issue the certificates of {nodes}"),
+            Action::IssueOperator => {
+                f.write_str("issue the certificate of the admin user \"operator\"")
+            }
+            Action::Form => f.write_str("create the cluster's ID and first list of members"),
+            Action::Install { keys, settings } => {
+                let files = match (keys, settings) {
+                    (true, Some(_)) => "keys, certificates and settings",
+                    (true, None) => "keys and certificates",
+                    (false, _) => "settings",
+                };
+                write!(f, "{nodes}: install {files}")
+            }
+            Action::SetAccess(_) => write!(f, "{nodes}: set the permissions of users"),
+            Action::GiveGenesis => {
+                write!(f, "{nodes}: install the cluster's ID and first list of members")
+            }
             Action::SendAddresses => write!(f, "send the addresses of all nodes to {nodes}"),
-            Action::RestartToMove => write!(
-                f,
-                "{nodes}: restart early, only without a quorum or before a version change"
-            ),
+            Action::RestartToMove => {
+                write!(f, "{nodes}: restart at the new address now, if the next steps need that")
+            }
             Action::Start => write!(f, "{nodes}: start"),
-            Action::Reload => write!(f, "{nodes}: load the installed keys"),
+            Action::Reload => write!(f, "{nodes}: reload keys and certificates"),
             Action::ReloadSettings => write!(f, "{nodes}: reload settings"),
-            Action::Wait => write!(f, "wait for {nodes} and a leader"),
-            Action::Restart => write!(f, "{nodes}: restart with what was installed"),
-            Action::Raise(version) => write!(
-                f,
-                "raise the cluster version to {version} (programs that do not know it cannot run \
-                 this cluster)"
-            ),
-            Action::AddMember => write!(f, "{nodes}: add to the members"),
+            Action::Wait => write!(f, "wait for {nodes} to reach a leader"),
+            Action::Restart => write!(f, "{nodes}: restart to use the new files"),
+            Action::Raise(version) => {
+                write!(f, "enable the features of this release (cluster version {version})")
+            }
+            Action::AddMember => write!(f, "{nodes}: add as a member"),
             Action::StartNew => write!(f, "{nodes}: start with an empty log"),
             Action::SetRoles(roles) => {
                 let roles = roles.to_string().replace(',', ", ");
                 write!(f, "{nodes}: catch up and become {roles}")
             }
-            Action::Replace => write!(f, "{nodes}: catch up and vote again, as a new voter"),
+            Action::Replace => write!(f, "{nodes}: catch up, and rejoin as a new voter"),
             Action::Move(address) => write!(f, "{nodes}: move to {address}"),
             Action::SetQuorums(phase1, phase2) => {
                 write!(f, "set the quorum sizes to {phase1} for phase 1 and {phase2} for phase 2")
             }
-            Action::RemoveMember => write!(f, "{nodes}: remove from the members"),
-            Action::Retire { purge: false } => write!(f, "{nodes}: stop; its data stays"),
+            Action::RemoveMember => write!(f, "{nodes}: remove from the cluster"),
+            Action::Retire { purge: false } => write!(f, "{nodes}: stop, and keep its data"),
             Action::Retire { purge: true } => write!(f, "{nodes}: stop and delete its data"),
             Action::RevokeKey => write!(f, "{nodes}: revoke its key"),
             Action::Sidecar(_, action, _) => {
                 let what = match action {
-                    SidecarAction::SendProgram(_) => "send the program",
-                    SidecarAction::Certify(rights) => &format!("certify its key for {rights}"),
+                    SidecarAction::SendProgram(_) => "copy the binary",
+                    SidecarAction::Certify(rights) => {
+                        &format!("issue its certificate with the permissions {rights}")
+                    }
                     SidecarAction::Install { .. } => {
                         "install its certificate, known_hosts and ssh_config"
                     }
@@ -318,7 +322,7 @@ impl fmt::Display for Step {
                         "{}start, and wait until it reaches a node",
                         if *runs { "re" } else { "" }
                     ),
-                    SidecarAction::SetUsers(_) => "set the rights of the users that it has",
+                    SidecarAction::SetUsers(_) => "set the permissions of its etcd users",
                     SidecarAction::Remove => "stop it and delete its files",
                     SidecarAction::Revoke => "revoke its certificates",
                     SidecarAction::RevokeOld => {

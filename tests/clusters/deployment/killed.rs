@@ -122,7 +122,9 @@ fn a_restore_that_is_resumed_before_an_election_writes_its_revocations_to_the_lo
     cluster.edit_inventory(|text| text.replace("  vars:\n", slow_election));
 
     let restore = ctl.spawn(&["restore", backup, "--yes"]);
-    poll_until("the restore waits", || ctl.last_journal().contains("and a leader").then_some(()));
+    poll_until("the restore waits", || {
+        ctl.last_journal().contains("to reach a leader").then_some(())
+    });
     drop(restore);
     ctl.run(&["resume", "--yes"]).expect(0);
     sh(&cluster, "paxos snapshot save > second && grep -q 'name departed-user' second").expect(0);

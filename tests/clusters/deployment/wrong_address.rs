@@ -78,7 +78,7 @@ fn assert_corrects(verb: &str, wrong: [Addresses; 3]) {
     let cluster = fail_and_correct(wrong);
     let before = identity(&cluster);
     let output = cluster.ctl(&[verb, "--yes"]).expect(0).output();
-    assert!(!output.contains("the cluster's identity"), "{output}");
+    assert!(!output.contains("the cluster's ID"), "{output}");
     assert_eq!((before.len(), &before), (4, &identity(&cluster)));
     cluster.ctl(&["plan"]).expect(0);
     // Leases need a raised cluster version.

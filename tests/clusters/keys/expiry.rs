@@ -41,7 +41,7 @@ fn certificates_are_renewed_while_nodes_run() {
     // If a certificate is missing from the keys directory, a deployment issues a new one.
     assert!(fs::remove_file(cluster.path("keys/nodes/node1/host-cert.pub")).is_ok());
     let plan = cluster.ctl(&["plan"]).expect(exit::CHANGES_PENDING).stdout();
-    assert!(plan.contains("load the") && !plan.contains("restart"), "{plan}");
+    assert!(plan.contains("reload keys") && !plan.contains("restart"), "{plan}");
     cluster.deploy().expect(0);
     assert_ne!(serial("node1"), node1_serial);
     assert_eq!(pids(&cluster), before, "no node was restarted");

@@ -122,7 +122,7 @@ fn killed_deployments_are_resumed_and_nodes_can_move() {
     cluster.ssh("node1", "paxos put k v").expect(0);
     write_inventory(&cluster, &ports, &NAMES[..4]);
     // Kill the deployment at each step of adding node4, and then resume it.
-    for step in ["add to the members", "start with an empty log", "catch up and become"] {
+    for step in ["add as a member", "start with an empty log", "catch up and become"] {
         kill_deployment_at(&cluster, &[], &format!("node4: {step}"));
     }
     cluster.ctl(&["resume", "--yes"]).expect(0);
@@ -132,7 +132,7 @@ fn killed_deployments_are_resumed_and_nodes_can_move() {
 
     // Do the same while node1 is being removed.
     write_inventory(&cluster, &ports, &NAMES[1..4]);
-    kill_deployment_at(&cluster, &["--remove", "node1"], "node1: remove from the members");
+    kill_deployment_at(&cluster, &["--remove", "node1"], "node1: remove from the cluster");
     cluster.ctl(&["resume", "--yes"]).expect(0);
     assert_eq!(cluster.pid("node1"), None);
 

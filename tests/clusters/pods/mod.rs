@@ -69,7 +69,7 @@ fn deploying_turns_waiting_pods_into_a_cluster(pods: &Pods) {
     assert_eq!(waiting, PODS.len(), "{}", status.output());
 
     let plan = pods.ctl(&["plan"]).expect(CHANGES_PENDING).stdout();
-    for left_to_kubernetes in ["send the program", "settings", ": start", ": restart"] {
+    for left_to_kubernetes in ["copy the binary", "settings", ": start", ": restart"] {
         assert!(!plan.contains(left_to_kubernetes), "{plan}");
     }
     assert_host_checks_pass(pods);

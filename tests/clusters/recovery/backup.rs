@@ -32,7 +32,7 @@ fn restore_in_two_runs(cluster: &Cluster, file: &str) {
         let runs = fs::read_dir(cluster.path("keys/runs")).into_iter().flatten().flatten();
         runs.filter_map(|run| fs::read_to_string(run.path()).ok()).collect::<String>()
     };
-    let step = "node2: install the cluster's identity";
+    let step = "node2: install the cluster's ID and first list of members";
     child.wait_for_step(step, || journal().contains(step));
     drop(child);
     cluster.ctl(&["resume", "--yes"]).expect(0);

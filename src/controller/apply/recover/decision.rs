@@ -124,7 +124,7 @@ impl<'a> Recovery<'a> {
         let names: Vec<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
         on_step(&format!("stop the survivors: {}", names.join(", ")))?;
         halt(self.cluster, nodes, Halt::Gently)?;
-        on_step("read what their logs hold")?;
+        on_step("read their logs")?;
         let read = nodes.iter().zip(in_parallel(nodes, |node| self.survey(node)));
         read.map(|(node, remains)| Ok((node.name.clone(), remains?))).collect()
     }

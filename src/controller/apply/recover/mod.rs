@@ -189,7 +189,7 @@ impl<'a> Recovery<'a> {
         // Step 3: record the lost nodes, and revoke their keys.
         if let Some(PreparedRecovery { decision, .. }) = &decided {
             let names = if lost.is_empty() { "the lost votes".to_owned() } else { lost.join(", ") };
-            on_step(&format!("give up {names}"))?;
+            on_step(&format!("give up the lost nodes: {names}"))?;
             record_recovery(&mut self.state, unfinished, &from.name, lost, decision);
             self.state.save(&cluster.keys_dir)?;
         }
@@ -328,7 +328,7 @@ impl<'a> Recovery<'a> {
             }
             manager.wait_responsive(&[node])?;
         }
-        on_step("wait until they serve")?;
+        on_step("wait until the cluster serves requests")?;
         manager.wait_leader(&order, STOP_GRACE)?;
         let members = Membership::from(&self.state);
         for node in &order {

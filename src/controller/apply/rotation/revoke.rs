@@ -118,7 +118,7 @@ impl KeyManager<'_> {
         let certified = Certified { unsigned: renewed.err(), ..Certified::default() };
         let delivered = delivered.map_err(|failure| certified.add_signing_error(failure))?;
         if is_renewed {
-            on_step("issue the operator's certificate")?;
+            on_step("issue the certificate of the admin user \"operator\"")?;
             if replaces_key {
                 on_step(&new_key_note(OPERATOR))?;
             }

@@ -44,7 +44,7 @@ const REASON: &str = "replaced by another key of the node";
 
 // The descriptions of the steps.
 const GENERATE: &str = "generate a new key on its host";
-const CERTIFY: &str = "certify its new key";
+const CERTIFY: &str = "issue the certificates for its new key";
 const SWITCH: &str = "switch to its new key";
 const PROVE: &str = "test logins with its new key";
 const SETTLE: &str = "delete its old key";
@@ -156,7 +156,7 @@ impl KeyManager<'_> {
         let now = SystemTime::now();
         issuer.ensure_node(name, node.id, &line, now)?;
         if issuer.ensure_operator(now)? {
-            on_step("issue the operator's certificate")?;
+            on_step("issue the certificate of the admin user \"operator\"")?;
         }
         self.record_on_hosts(issuer.keys(), on_step)?;
         on_step(&format!("{name}: {SWITCH}"))?;

@@ -48,7 +48,7 @@ pub fn check(cluster: &Cluster, on_step: StepCallback<'_>) -> Result<Report, Fai
     let ca_keys = keys.iter().flat_map(|keys| keys.host_ca_keys());
     let ca_keys: Vec<String> = ca_keys.map(|key| certify::public_line(&key)).collect();
     let nodes: Vec<&NodeSpec> = cluster.topology.nodes.iter().collect();
-    on_step(&format!("look at {}", counted(nodes.len(), "host")))?;
+    on_step(&format!("inspect {}", counted(nodes.len(), "host")))?;
     let examined = in_parallel(&nodes, |&node| {
         let paths = NodePaths::of(node);
         let executable = cluster.executable(state.as_ref(), node);
@@ -79,7 +79,7 @@ fn try_logins<'a>(
     let listening = in_parallel(subjects, |subject| listening(cluster, subject, ca_keys, &callers));
     let dials: Vec<&Dial> = listening.iter().flatten().flatten().collect();
     if dials.len() > 1 || subjects.len() > 1 {
-        on_step(&format!("log in from each to each of {}", counted(dials.len(), "node")))?;
+        on_step(&format!("test the logins between {}", counted(dials.len(), "node")))?;
     }
 
     let tried = in_parallel(subjects, |subject| {

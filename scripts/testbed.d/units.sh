@@ -195,7 +195,7 @@ stay_down() {
         looks=("${looks[@]:1}")
     done
     quietly 69 ctl status
-    grep -q 'h1: it is not running' "$PLACE/operator/said" || fail "status does not say h1 is down"
+    grep -q '^h1 .* stopped ' "$PLACE/operator/said" || fail "status does not say h1 is down"
     grep -q 'nonsense' <<<"$(ctl logs h2)" || fail "the log of h2 does not say why"
     grep -q 'is damaged at byte' <<<"$(ctl logs h3)" || fail "the log of h3 does not say why"
     quietly 65 ctl deploy --yes

@@ -10,11 +10,13 @@ use crate::facts::placement::homes::Elsewhere;
 use crate::host::HostState;
 use crate::plan::Blocker;
 use paxos_ssh_interface::command::show::report::{
-    HISTORIES_RUNBOOK, JsonId, StatusReport, status_exit, table,
+    HISTORIES_RUNBOOK, JsonId, MEMBERS_UNREACHABLE, StatusReport, status_exit, table,
 };
 use paxos_ssh_interface::wire::error::Failure;
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+const NOT_RUNNING: &str = "it is not running";
 
 /// One node in the output of `status`.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -45,6 +47,9 @@ pub struct NodeOverview {
     pub applied_slot: Option<u64>,
     /// Why the node is unresponsive or unhealthy, or null if it is healthy.
     pub error: Option<String>,
+    /// Whether `error` only repeats that some nodes are down, which the summary already says.
+    #[serde(skip)]
+    pub is_error_redundant: bool,
     /// Whether the node is still reading its log at startup, and so does not respond yet.
     pub starting: bool,
     /// Whether the node is waiting for `deploy` to install its credentials.
@@ -130,6 +135,18 @@ impl Observed {
     fn elsewhere(&self, node: &str) -> Option<Elsewhere> {
         let elsewhere = self.elsewhere.iter().find(|elsewhere| elsewhere.concerns(node))?;
         Some(Elsewhere { nodes: vec![node.to_owned()], ..elsewhere.clone() })
+    }
+
+    /// Returns whether a node's only problem is that it cannot reach members that do not respond to
+    /// `paxos-ctl` either.
+    fn explains(&self, status: &StatusReport) -> bool {
+        let is_down = |name: &str| self.found.contains_key(name) && self.status(name).is_none();
+        let mut missing =
+            status.members.iter().filter(|it| ["suspect", "down"].contains(&&*it.state));
+        status.why.starts_with(MEMBERS_UNREACHABLE)
+            && !status.why.contains(';')
+            && self.condition(&status.node) == Condition::Unhealthy
+            && missing.all(|member| is_down(&member.name))
     }
 
     fn condition(&self, node: &str) -> Condition {
@@ -249,6 +266,8 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
         }
         Condition::Unresponsive => Some(why_unresponsive(name, pid, seen)),
     };
+    let is_error_redundant =
+        error.as_deref() == Some(NOT_RUNNING) || status.is_some_and(|it| seen.explains(it));
     NodeOverview {
         name: name.clone(),
         host: spec.host.clone(),
@@ -263,6 +282,7 @@ fn node_overview(spec: &NodeSpec, seen: &Observed) -> NodeOverview {
         chosen_slot: status.map(|status| status.chosen_slot),
         applied_slot: status.map(|status| status.applied_slot),
         error,
+        is_error_redundant,
         starting: seen.starting.contains_key(name),
         waiting: found.is_some_and(|found| found.waiting.is_some()),
         elsewhere: elsewhere.is_some(),
@@ -277,8 +297,8 @@ fn why_unresponsive(name: &str, pid: Option<u32>, seen: &Observed) -> String {
         }
         _ if !seen.exists => "it is not installed on its host".to_owned(),
         (_, _, None) => match seen.blocker(name) {
-            Some(blocker) => format!("it is not running: {blocker}"),
-            None => "it is not running".to_owned(),
+            Some(blocker) => format!("{NOT_RUNNING}: {blocker}"),
+            None => NOT_RUNNING.to_owned(),
         },
         (_, Some(Err(error)), _) => error.clone(),
         _ => "it was not queried: the operator key is missing".to_owned(),
@@ -402,10 +422,14 @@ impl Overview {
         text.push('\n');
         let head = ["NAME", "ID", "PID", "STATE", "ROLES", "ADDRESS", "CHOSEN", "APPLIED"];
         text.push_str(&table(head, rows));
-        for node in &self.nodes {
-            if let Some(error) = &node.error {
-                text.push_str(&format!("{}: {error}\n", node.name));
-            }
+        let errors = self.nodes.iter().filter(|node| !node.is_error_redundant);
+        let errors: Vec<(&str, &str)> =
+            errors.filter_map(|node| Some((node.name.as_str(), node.error.as_deref()?))).collect();
+        // Print each error once, with all nodes that have it.
+        let mut printed = BTreeSet::new();
+        for (_, error) in errors.iter().filter(|(_, error)| printed.insert(*error)) {
+            let nodes = errors.iter().filter(|(_, other)| other == error).map(|(name, _)| *name);
+            text.push_str(&format!("{}: {error}\n", Vec::from_iter(nodes).join(", ")));
         }
         text
     }
@@ -609,6 +633,25 @@ mod tests {
         let node = &shown.nodes[0];
         assert_eq!((node.pid, node.running, &*node.directory), (Some(78), true, "/a/paxos/c/n1"));
         assert_eq!(node.error, Some(elsewhere.to_string()));
+    }
+
+    #[test]
+    fn a_stopped_node_is_reported_once() {
+        let table = |why: &str| {
+            let responses = ["n1", "n2"].map(|name| {
+                let mut status = StatusReport { why: why.to_owned(), ..sample() };
+                status.node = name.to_owned();
+                status.members[2].name = "n3".to_owned();
+                (name.to_owned(), Ok(status))
+            });
+            overview(&three_nodes(), &seen(&["n1", "n2"], responses)).to_table()
+        };
+        let only_missing = table(&format!("{MEMBERS_UNREACHABLE} (missing: n3)"));
+        assert!(only_missing.contains("why: n3 is not responding"), "{only_missing}");
+        assert!(only_missing.lines().last().unwrap().starts_with("n3    3"), "{only_missing}");
+        // Any other problem is still shown, once for all nodes that have it.
+        let why = format!("{MEMBERS_UNREACHABLE} (missing: n3); the disk is full");
+        assert!(table(&why).ends_with(&format!("\nn1, n2: {why}\n")), "{}", table(&why));
     }
 
     #[test]

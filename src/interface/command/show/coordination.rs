@@ -38,9 +38,12 @@ pub struct CoordinationReport {
 
 impl CoordinationReport {
     pub(super) fn rows(&self) -> Vec<(&'static str, String)> {
+        let span = match self.history_seconds {
+            0 => String::new(),
+            seconds => format!(" (the last {})", age(seconds)),
+        };
         let mut history = format!(
-            "{} since revision {}, {} of {}",
-            short_duration(self.history_seconds as f64),
+            "changes since revision {} are kept{span}; {} of at most {}",
             self.history_oldest_revision,
             mebibytes(self.history_bytes),
             mebibytes(self.history_bytes_max),
@@ -57,7 +60,10 @@ impl CoordinationReport {
         }
         vec![
             ("history", history),
-            ("watches", format!("{} here, {} lagging", self.watchers, self.watchers_lagging)),
+            (
+                "watches",
+                format!("{} on this node, {} lagging", self.watchers, self.watchers_lagging),
+            ),
             ("leases", format!("{}; {} expired so far", self.leases, self.leases_expired)),
         ]
     }

@@ -34,8 +34,12 @@ fn member_row(member: &MemberReport) -> [String; 8] {
         member.state.clone(),
         optional(member.rtt_seconds.map(short_duration)),
         optional(member.chosen_slot.map(|slot| slot.to_string())),
-        optional(heard.map(|seconds| format!("{} ago", short_duration(seconds)))),
+        optional(heard.map(time_ago)),
     ]
+}
+
+fn time_ago(seconds: f64) -> String {
+    if seconds < 0.001 { "now".to_owned() } else { format!("{} ago", short_duration(seconds)) }
 }
 
 #[cfg(test)]

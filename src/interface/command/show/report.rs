@@ -223,6 +223,9 @@ pub struct AutopilotReport {
 pub const HISTORIES_RUNBOOK: &str =
     "see \"The nodes have two histories\" in docs/repair/recovery.md";
 
+/// The start of a node's explanation of its health when some members do not respond.
+pub const MEMBERS_UNREACHABLE: &str = "not all members can be reached";
+
 /// Why an acceptor waits to check its log with the other acceptors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -402,32 +405,37 @@ impl StatusReport {
         rows.extend(self.optional_rows());
         let uptime = short_duration(self.uptime_seconds);
         rows.push(("uptime", format!("{uptime}, version {}", self.version)));
-        rows.push(("health", self.health.clone()));
-        if let Some(HttpReport { address, problem: Some(problem) }) = &self.http {
-            rows.push(("http", format!("not served on {address}: {problem}")));
+        rows.extend(self.autopilot.as_ref().map(AutopilotReport::row));
+
+        let mut text = String::new();
+        for (name, value) in self.health_rows().into_iter().chain(rows) {
+            let value = harmless(&value).replace('\n', "\n         ");
+            text.push_str(&format!("{name:<9}{value}\n"));
         }
+        text.push('\n');
+        text.push_str(&members_table(&self.members));
+        text
+    }
+
+    /// Returns the first rows of the table: the health, and what is wrong.
+    fn health_rows(&self) -> Vec<(&'static str, String)> {
+        let mut rows = vec![("health", self.health.clone())];
+        rows.extend(self.age_row());
         if !self.why.is_empty() {
             rows.push(("why", self.why.clone()));
         }
         if !self.next.is_empty() {
             rows.push(("next", self.next.clone()));
         }
+        rows.extend(self.quorum.unreachable_members.iter().map(|it| ("missing", missing(it))));
         for stall in &self.stalled {
             let StallReport { name, for_seconds, what } = stall;
             rows.push(("stalled", format!("{name} for {}: {what}", short_duration(*for_seconds))));
         }
-        rows.extend(self.autopilot.as_ref().map(AutopilotReport::row));
-        rows.extend(self.age_row());
-
-        let mut text = String::new();
-        for (name, value) in rows {
-            let value = harmless(&value).replace('\n', "\n         ");
-            text.push_str(&format!("{name:<9}{value}\n"));
+        if let Some(HttpReport { address, problem: Some(problem) }) = &self.http {
+            rows.push(("http", format!("not served on {address}: {problem}")));
         }
-        quorum.unreachable_members.iter().for_each(|member| text.push_str(&missing(member)));
-        text.push('\n');
-        text.push_str(&members_table(&self.members));
-        text
+        rows
     }
 
     fn optional_rows(&self) -> Vec<(&'static str, String)> {
@@ -472,7 +480,7 @@ fn missing(member: &UnreachableMember) -> String {
         format!("silent for {}", short_duration(seconds))
     });
     let error = member.error.as_ref().map_or(String::new(), |e| format!(": {}", one_line(e)));
-    format!("{:<9}{} {since}{error}\n", "missing", member.name)
+    format!("{} {since}{error}", member.name)
 }
 
 fn credentials(bundle: &BundleReport, certificates: &CertificatesReport) -> String {
@@ -500,6 +508,10 @@ mod tests {
     #[test]
     fn the_table_is_readable() {
         let expected = "\
+health   degraded
+why      node3 cannot be reached
+next     start node3
+missing  node3 silent for 1m13s: connection refused
 cluster  local (id 00000000000000000000000000abcdef)
 node     node1 (id 1), proposer,acceptor,learner
 state    leader
@@ -508,10 +520,6 @@ ballot   301 (attempt 3 of proposer 1)
 slots    chosen 121, applied 120, revision 57
 quorum   2 of 3 acceptors reachable; phase 1 needs 2, phase 2 needs 2
 uptime   1h02m, version 0.1.0
-health   degraded
-why      node3 cannot be reached
-next     start node3
-missing  node3 silent for 1m13s: connection refused
 
 NAME   ID  ROLES                      ADDRESS         STATE  RTT    CHOSEN  HEARD
 node1  1   proposer,acceptor,learner  127.0.0.1:7101  up     -      121     20.0ms ago

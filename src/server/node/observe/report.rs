@@ -22,6 +22,7 @@ use paxos_ssh_core::paxos::quorum::QuorumSystem;
 use paxos_ssh_core::paxos::replica::{self, Replica};
 use paxos_ssh_core::store::Store;
 use paxos_ssh_interface::command::show::margin::{Cause, MemberFault};
+use paxos_ssh_interface::command::show::report::MEMBERS_UNREACHABLE;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -458,7 +459,7 @@ fn diagnose_cluster(
         return (Health::Healthy, String::new(), String::new());
     }
     if leader.is_some() {
-        let mut why = format!("not all members can be reached{}", list(&missing));
+        let mut why = format!("{MEMBERS_UNREACHABLE}{}", list(&missing));
         if !members.iter().any(|m| m.roles.contains(&RoleName::Learner) && may_respond(m)) {
             why.push_str("; no node that stores data can be reached, so requests are blocked");
             return (Health::NoQuorum, why, advice());

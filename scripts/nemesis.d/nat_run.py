@@ -35,7 +35,7 @@ SETTLED_WITHIN = 60
 # 64 MiB, and truncates its log after a few snapshots.
 FILLER_MEGABYTES_MAX = 1000
 # A node has two connections to each peer: one for small messages, and one for large ones.
-LANES = ("Consensus", "Bulk")
+LANES = ("consensus", "bulk")
 # The stages of --slice, the short run for CI.
 SLICE = ["lead", "new-address"]
 

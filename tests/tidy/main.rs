@@ -12,6 +12,7 @@ mod determinism;
 mod hints;
 mod imports;
 mod layout;
+mod log_messages;
 mod portability;
 mod project;
 mod script_help;

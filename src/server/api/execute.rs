@@ -343,7 +343,11 @@ impl<B: Backend> Executor<B> {
         deadline: Instant,
     ) -> Result<CommandResult, Failure> {
         access.check_admin("change the members")?;
-        info!(principal = access.name(), ?change, "membership change requested");
+        info!(
+            principal = access.name(),
+            change = change.to_string(),
+            "membership change requested"
+        );
         let overdue =
             || RequestError::UnknownOutcome("the node did not respond in time".to_owned());
         let changed = self.backend().change_members(change, deadline);

@@ -91,7 +91,10 @@ impl Socket {
         let user = stream.peer_cred().map(|peer| peer.uid());
         let is_allowed = user.as_ref().is_ok_and(|user| is_owner(*user));
         if !is_allowed {
-            warn!(?user, "refused a local client that is neither root nor the socket's owner");
+            warn!(
+                user = user.ok(),
+                "refused a local client that is neither root nor the socket's owner"
+            );
         }
         is_allowed
     }

@@ -29,6 +29,7 @@ use crate::node::snapshots::schedule::SNAPSHOT_AFTER;
 use crate::node::state::settings::transport;
 use arc_swap::ArcSwap;
 use paxos_ssh_core::paxos::ballot::{ClusterId, NodeId};
+use paxos_ssh_interface::advice::rounded;
 use paxos_ssh_interface::log::{error, info};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::sync::Arc;
@@ -101,7 +102,7 @@ fn rebuild(
     progress.begin_applying();
     let driver = Driver::new(parts).map_err(|error| Failure::of(error.failure_code(), &error))?;
     progress.end();
-    info!(took = ?begun.elapsed(), "applied the log entries after the snapshot");
+    info!(took = %rounded(begun.elapsed()), "applied the log entries after the snapshot");
     Ok(driver)
 }
 

@@ -51,6 +51,7 @@ use assemble::{Assembled, assemble, follow_members, hints};
 use instruments::Instruments;
 use live_settings::SettingsReloader;
 use open::{prepare, wait_for_keys, wait_for_log};
+use paxos_ssh_interface::advice::rounded;
 use paxos_ssh_interface::files::pod::is_in_pod;
 use paxos_ssh_interface::files::waiting;
 use paxos_ssh_interface::log::{error, info};
@@ -198,7 +199,7 @@ async fn serve(
     let waited = begun.elapsed();
     let startup = prepare(&settings, &instruments, progress, disk)?;
     let read = begun.elapsed() - waited;
-    info!(waited = ?waited, took = ?read, "the log was read");
+    info!(waited = %rounded(waited), took = %rounded(read), "the log was read");
 
     let inbox = Arc::clone(&startup.inbox);
     let watchdog = startup.watchdog.clone();
@@ -220,7 +221,7 @@ async fn serve(
         tokio::task::spawn_blocking(move || drop(driver)).await
     });
     follow_members(contacts, hints(&settings), links, keyring);
-    let listening = server.addresses();
+    let listening = Vec::from_iter(server.addresses().iter().map(ToString::to_string)).join(",");
     let server = threads.server().spawn(server.run(stop.clone()));
     let beat = watchdog.watch(local::watched());
     let socket = threads.workers().spawn(sockets::serve(socket, accounts, Api::clone(&api), beat));
@@ -230,8 +231,8 @@ async fn serve(
     // arrive immediately after that report.
     let stop_signal = stop_signals.node_runs();
     health.enter(Stage::Runs(handle.clone()));
-    info!(node = %settings.node, addresses = ?listening, version, "{READY}");
-    notifier.ready(&format!("{} {version} listens on {listening:?}", settings.node));
+    info!(node = %settings.node, addresses = %listening, version, "{READY}");
+    notifier.ready(&format!("{} {version} listens on {listening}", settings.node));
 
     let _ = stop_signal.await;
     handle.begin_stopping();

@@ -67,7 +67,7 @@ impl Notifier {
     pub(super) fn from_environment() -> Notifier {
         let Some(address) = environment::variable(VARIABLE) else { return Notifier::default() };
         Notifier::new(&address).unwrap_or_else(|error| {
-            warn!(?address, %error, "cannot send messages to the supervisor at {VARIABLE}");
+            warn!(address = %address.display(), %error, "cannot send messages to the supervisor at {VARIABLE}");
             Notifier::default()
         })
     }
@@ -111,7 +111,7 @@ impl Notifier {
     fn send(&self, state: &str) {
         let Some((socket, to)) = &self.to else { return };
         if let Err(error) = socket.send_to_addr(state.as_bytes(), to) {
-            warn!(%error, "cannot send {state:?} to the supervisor at {VARIABLE}");
+            warn!(state, %error, "cannot send the state to the supervisor at {VARIABLE}");
         }
     }
 }

@@ -40,6 +40,7 @@ pub mod processes;
 pub mod server;
 
 use paxos_ssh_core::paxos::ballot::NodeId;
+use std::fmt;
 
 /// A class of traffic between nodes. Each lane has its own SSH connection, so urgent messages do
 /// not wait behind large ones.
@@ -68,6 +69,12 @@ impl Lane {
 
     pub(super) fn from_subsystem(name: &str) -> Option<Lane> {
         Lane::ALL.into_iter().find(|lane| lane.subsystem() == name)
+    }
+}
+
+impl fmt::Display for Lane {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.subsystem().trim_start_matches("paxos-"))
     }
 }
 

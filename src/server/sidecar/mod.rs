@@ -161,7 +161,9 @@ pub(crate) async fn run_until(
         tokio::spawn(socket.serve(Arc::new(verbs), Watchdog::default().watch(local::watched())))
     });
 
-    info!(socket = ?settings.socket, http = ?settings.api_socket, "ready");
+    let [socket_path, http_path] =
+        [&settings.socket, &settings.api_socket].map(|path| path.as_ref()?.to_str());
+    info!(socket = socket_path, http = http_path, "ready");
     tokio::select! {
         () = stopped => {}
         () = cluster.keep() => {}

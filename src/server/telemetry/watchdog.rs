@@ -15,6 +15,7 @@
 //! supervisor can see the stall in the node's health and decide to restart the node.
 
 use super::metrics::LoopMetrics;
+use paxos_ssh_interface::advice::rounded;
 use paxos_ssh_interface::log::{error, warn};
 use std::fmt;
 use std::io;
@@ -385,23 +386,23 @@ impl StalledLoop {
 fn log(change: &StallEvent) {
     match change {
         StallEvent::Paused(slept) => warn!(
-            ?slept,
+            slept = %rounded(*slept),
             "the whole process stalled: it was stopped or suspended, or the machine is \
              overloaded; check the machine's load"
         ),
         StallEvent::Stalled(Stall { name, lasts, work, next }) => {
             let doing = work.describe();
-            warn!(loop_name = name, since = ?lasts, doing, next, "a loop is blocked");
+            warn!(loop_name = name, since = %rounded(*lasts), doing, next, "a loop is blocked");
         }
         StallEvent::Stuck(Stall { name, lasts, work, next }) => {
             let doing = work.describe();
             error!(
-                loop_name = name, since = ?lasts, doing, next,
+                loop_name = name, since = %rounded(*lasts), doing, next,
                 "a loop is still blocked; the process keeps running in case it recovers"
             );
         }
         StallEvent::Recovered { name, stood } => {
-            warn!(loop_name = name, ?stood, "a blocked loop is running again");
+            warn!(loop_name = name, stood = %rounded(*stood), "a blocked loop is running again");
         }
     }
 }

@@ -168,6 +168,25 @@ pub enum ChangeError {
     Invalid(ConfigurationError),
 }
 
+/// Shows the change as the arguments of `paxos members` that request it.
+impl fmt::Display for MemberChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            MemberChange::Add { name, id, address } => {
+                write!(f, "add {name} --id {} --address {address}", id.0)
+            }
+            MemberChange::Promote { name, to } => write!(f, "promote {name} --to {to}"),
+            MemberChange::Demote { name, to } => write!(f, "demote {name} --to {to}"),
+            MemberChange::Remove { name } => write!(f, "remove {name}"),
+            MemberChange::Replace { name } => write!(f, "replace {name}"),
+            MemberChange::Address { name, address } => write!(f, "address {name} {address}"),
+            MemberChange::Quorums { phase1, phase2 } => {
+                write!(f, "quorums --phase1 {phase1} --phase2 {phase2}")
+            }
+        }
+    }
+}
+
 impl ChangeError {
     /// Returns the error message and a hint on how to fix the error.
     pub fn describe(&self) -> (String, String) {

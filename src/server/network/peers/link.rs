@@ -30,6 +30,7 @@ use crate::network::Lane;
 use crate::network::server::LinkDown;
 use crate::telemetry::watchdog::{Beat, Watched, Work};
 use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::advice::rounded;
 use paxos_ssh_interface::log::{debug, info, warn};
 use paxos_ssh_interface::transport::when_woken::when_woken;
 use russh::keys::Certificate;
@@ -190,7 +191,7 @@ impl LinkTask {
             if let Some(link) = self.replacement.take() {
                 link.connection.cut();
             }
-            info!(peer = %self.name(), lane = ?self.lane, error, "link down");
+            info!(peer = %self.name(), lane = %self.lane, error, "link down");
         }
     }
 
@@ -215,10 +216,10 @@ impl LinkTask {
                     let name = self.name();
                     if failure.text == last_text {
                         let error = &failure.text;
-                        debug!(peer = %name, ?lane, error, "still no link to the peer");
+                        debug!(peer = %name, %lane, error, "still no link to the peer");
                     } else {
                         let error = &failure.text;
-                        warn!(peer = %name, ?lane, error, "no link to the peer");
+                        warn!(peer = %name, %lane, error, "no link to the peer");
                         last_text = failure.text.clone();
                         // Report `refused: false` even for a refused connection, because `true`
                         // would declare the peer dead. Only `probe` may do so, right after a
@@ -279,7 +280,7 @@ impl LinkTask {
         self.outbox.set_bytes_max(settings.outbox_bytes_max);
         self.outbox.set_up(true);
         self.context.counters.links_up.increment();
-        info!(peer = %self.name(), ?lane, call_back, "link up");
+        info!(peer = %self.name(), %lane, call_back, "link up");
         self.context.events.link_up(peer, lane);
 
         let incarnation = link.incarnation();
@@ -340,7 +341,7 @@ impl LinkTask {
     ) -> Option<OpenLink> {
         let peer = self.peer;
         let lane = self.lane;
-        info!(peer = %self.name(), ?lane, ?held, error = why, "link down");
+        info!(peer = %self.name(), %lane, held = %rounded(held), error = why, "link down");
         let down = LinkDown { refused: false, error: why };
         self.context.events.link_down(peer, lane, down);
         for pause in PROBES {
@@ -351,12 +352,12 @@ impl LinkTask {
                     let down = LinkDown { refused: true, error: failure.text };
                     let peer_name = self.name();
                     let error = &down.error;
-                    info!(peer = %peer_name, ?lane, error, "the peer is no longer listening");
+                    info!(peer = %peer_name, %lane, error, "the peer is no longer listening");
                     self.context.events.link_down(peer, lane, down);
                     return None;
                 }
                 Err(failure) => {
-                    debug!(peer = %self.name(), ?lane, error = failure.text, "probe failed")
+                    debug!(peer = %self.name(), %lane, error = failure.text, "probe failed")
                 }
             }
         }
@@ -415,7 +416,7 @@ impl LinkTask {
             self.last = None;
             return Ok(link);
         }
-        info!(peer = %peer.name, ?lane, address, "found the peer at the address it logged in from");
+        info!(peer = %peer.name, %lane, address, "found the peer at the address it logged in from");
         self.last = Some((peer.address, address));
         Ok(link)
     }

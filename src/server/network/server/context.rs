@@ -8,6 +8,7 @@ use crate::network::processes::Processes;
 use crate::tenants::buffers::BufferBudget;
 use arc_swap::ArcSwap;
 use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_interface::advice::rounded;
 use paxos_ssh_interface::log::warn;
 use paxos_ssh_interface::transport::pki::identity::Trust;
 use paxos_ssh_interface::transport::pki::live::LiveTrust;
@@ -46,7 +47,7 @@ impl ServerContext {
     ) {
         if let Some(since) = trust.overdue(id, now) {
             self.counters.overdue_members.increment();
-            warn!(%source, node = id.0, ?since, "accepted an expired certificate");
+            warn!(%source, node = id.0, since = %rounded(since), "accepted an expired certificate");
         }
     }
 }

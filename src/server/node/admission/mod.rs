@@ -307,8 +307,12 @@ impl Admission {
             return;
         }
         match (was_low, is_low) {
-            (false, true) => warn!(?space, "running low on space for new data"),
-            (true, false) => info!(?space, "no longer low on space for new data"),
+            (false, true) => {
+                warn!(store_bytes, store_bytes_max, has_disk, "running low on space for new data")
+            }
+            (true, false) => {
+                info!(store_bytes, store_bytes_max, has_disk, "no longer low on space for new data")
+            }
             _ => {}
         }
         self.reported = is_low.then_some((space, now));

@@ -320,7 +320,11 @@ impl Members {
         }
         match replica.propose_configuration(next, effects) {
             Ok(()) => {
-                info!(configuration = number.0, ?change, "proposing a membership change");
+                info!(
+                    configuration = number.0,
+                    change = change.to_string(),
+                    "proposing a membership change"
+                );
                 self.proposed = Some((number, change.clone()));
                 waits("the acceptors are voting on the new members")
             }

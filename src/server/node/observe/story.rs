@@ -78,7 +78,7 @@ pub(crate) fn step_down_reason(why: StepDown) -> &'static str {
     }
 }
 
-fn offence_text(offence: Offence) -> &'static str {
+pub(crate) fn offence_text(offence: Offence) -> &'static str {
     match offence {
         Offence::ForeignBallot => "the ballot belongs to another proposer",
         Offence::ImplausibleBallot => "the ballot is implausibly high",

@@ -1,6 +1,7 @@
 //! The watchdog settings for the driver's event loop, and the logging of protocol events.
 
 use crate::node::observe::status::NODE_LOOP;
+use crate::node::observe::story::{offence_text, step_down_reason};
 use crate::telemetry::watchdog::Watched;
 use paxos_ssh_core::paxos::ballot::NodeId;
 use paxos_ssh_core::paxos::effects::Note;
@@ -53,7 +54,9 @@ pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
         Note::Campaigning(ballot) => info!(%ballot, "phase 1: prepare"),
         Note::CampaignLost(ballot) => info!(%ballot, "phase 1 abandoned"),
         Note::Leading(ballot) => info!(%ballot, "leads"),
-        Note::SteppedDown(ballot, why) => info!(%ballot, ?why, "stepped down as leader"),
+        Note::SteppedDown(ballot, why) => {
+            info!(%ballot, why = step_down_reason(*why), "stepped down as leader")
+        }
         Note::Following(leader, ballot) => {
             info!(leader = %name(*leader), %ballot, "follows");
         }
@@ -61,7 +64,7 @@ pub(super) fn log_note(note: &Note, name: &dyn Fn(NodeId) -> String) {
             info!(leader = %name(*leader), "lost the leader");
         }
         Note::Refused(from, offence) => {
-            warn!(from = %name(*from), ?offence, "refused a message");
+            warn!(from = %name(*from), why = offence_text(*offence), "refused a message");
         }
         Note::ProposerClash(ballot) => warn!(
             %ballot,

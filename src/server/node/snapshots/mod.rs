@@ -52,6 +52,7 @@ use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_core::paxos::depths::Depth;
 use paxos_ssh_core::paxos::record::LogPosition;
 use paxos_ssh_core::paxos::replica::Replica;
+use paxos_ssh_interface::advice::rounded;
 use paxos_ssh_interface::log::{error, info, warn};
 use paxos_ssh_interface::wire::frame::CHECKSUMS_PROTOCOL;
 use receive::{Progress, SnapshotTransfer};
@@ -387,7 +388,7 @@ impl NodeSnapshots {
     ) {
         match event {
             SnapshotEvent::Taken { slot, digest, bytes, took } => {
-                info!(%slot, bytes, ?took, "a snapshot was written");
+                info!(%slot, bytes, took = %rounded(took), "a snapshot was written");
                 self.metrics.write_seconds.observe(took);
                 let is_extra = self.own.is_extra(slot) == Some(true);
                 self.own.taken(slot, bytes, node.now());

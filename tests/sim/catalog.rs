@@ -74,6 +74,7 @@ pub const SCENARIOS: &[Scenario] = named![
     links::thin_line::a_campaign_waits_for_a_large_promise,
     members::addresses::no_change_of_an_address_takes_the_quorum_away,
     members::adopted_votes::adopted_votes_exceed_the_limit_only_until_the_node_has_caught_up,
+    members::amnesia::an_acceptor_that_is_far_behind_is_fenced_too,
     members::amnesia::an_old_log_is_fenced,
     members::amnesia::an_old_log_of_the_leader_is_fenced,
     members::amnesia::an_old_log_that_voted_meanwhile_is_fenced,

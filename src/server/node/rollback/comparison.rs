@@ -241,6 +241,10 @@ impl Histories {
         if peer.is_excluded() {
             return None;
         }
+        // A report of a lost pledge is sent only once, and applies however far ahead the peer is.
+        if matches!(event, Event::RollbackCheck(..)) {
+            return Some(event);
+        }
 
         // Compare as soon as the peer campaigns under a new ballot. The comparison then overlaps
         // with the election, and does not delay the failover.

@@ -14,9 +14,12 @@ use crate::runner::Runner;
 use crate::scenarios::FOREVER_MICROS;
 use crate::stats::distribution;
 use crate::trace::Trace;
-use crate::world::params::Params;
+use crate::world::params::{FEW_CHECKSUMS, Params};
+use crate::world::requests::put;
 use crate::world::{Action, World};
-use paxos_ssh_core::paxos::ballot::NodeId;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
+use paxos_ssh_server::formats::peer::history::{ComparedSlots, HistoryMessage};
+use paxos_ssh_server::node::state::events::Event;
 use std::time::Duration;
 
 /// The number of seeds for each cluster size.
@@ -52,13 +55,14 @@ struct RestoreFixture {
 impl RestoreFixture {
     /// Stops a follower, and restores a backup that was taken 300 ms earlier.
     fn restore_follower(seed: u64, count: u64, trace: &Trace) -> RestoreFixture {
-        RestoreFixture::restore(seed, count, trace, false)
+        RestoreFixture::restore(seed, Params::fault_free(count), trace, false)
     }
 
     /// Like `restore_follower`, but restores the leader if `at_leader` is set. The leader's backup
     /// is older than the interval at which it reports its own votes.
-    fn restore(seed: u64, count: u64, trace: &Trace, at_leader: bool) -> RestoreFixture {
-        let mut world = World::new(seed, Params::fault_free(count), trace);
+    fn restore(seed: u64, params: Params, trace: &Trace, at_leader: bool) -> RestoreFixture {
+        let count = params.roles.len() as u64;
+        let mut world = World::new(seed, params, trace);
         world.clients.have_light_load = true;
         world.run_until_stable_leader();
         let (leader, _) = world.common_leader().expect("the leader is stable");
@@ -166,8 +170,8 @@ pub fn an_old_log_is_fenced(runner: &Runner) {
 
 /// The leader must also be fenced if it restarts from an old backup.
 pub fn an_old_log_of_the_leader_is_fenced(runner: &Runner) {
-    runner.for_each_seed(SEEDS / 5, |seed, trace| {
-        let mut fixture = RestoreFixture::restore(seed, 3, trace, true);
+    runner.for_each_seed(SEEDS, |seed, trace| {
+        let mut fixture = RestoreFixture::restore(seed, Params::fault_free(3), trace, true);
         fixture.start();
         fixture.run_until_fenced();
     });
@@ -177,4 +181,32 @@ pub fn an_old_log_of_the_leader_is_fenced(runner: &Runner) {
 /// be fenced when that peer returns.
 pub fn an_old_log_that_voted_meanwhile_is_fenced(runner: &Runner) {
     runner.for_each_seed(SEEDS, restore_and_vote);
+}
+
+/// The restored node stays away until its peers are too far ahead to compare histories with it. It
+/// then ignores their entries for a while, but must not ignore their reports of its lost votes.
+pub fn an_acceptor_that_is_far_behind_is_fenced_too(runner: &Runner) {
+    runner.for_each_seed(SEEDS / 5, |seed, trace| {
+        let params = Params {
+            snapshot_after: 4 << 10,
+            checksums_kept: FEW_CHECKSUMS,
+            ..Params::fault_free(3)
+        };
+        let mut fixture = RestoreFixture::restore(seed, params, trace, false);
+        for _ in 0..200 {
+            let written = fixture.world.write_at(fixture.leader, put("later", ""));
+            written.expect("two of three nodes are a quorum");
+        }
+        fixture.start();
+        // The peers' requests for a comparison arrive before their reports, and reveal the gap.
+        let driver = fixture.world.nodes[&fixture.leader].driver.as_ref();
+        let last = driver.and_then(|driver| driver.replica()).unwrap().status().chosen;
+        let slots = ComparedSlots { first: Slot(last.0 - FEW_CHECKSUMS), last, is_search: false };
+        for peer in (1..=3).map(NodeId).filter(|peer| *peer != fixture.machine) {
+            let request = Event::History(peer, HistoryMessage::Request(slots));
+            fixture.world.deliver_event(fixture.machine, request);
+        }
+        fixture.run_until_fenced();
+        assert!(!fixture.has_pledged(), "[fence] {} pledged before it was fenced", fixture.machine);
+    });
 }

@@ -56,7 +56,8 @@ fn run_scenario(cluster: &Cluster, scenario: &str, flags: &[&str], change: impl 
     let users = format!("--etcd-users={}", cluster.path(scenario).display());
     let sidecar = Server::sidecar_with(cluster, &[&[users.as_str()], flags].concat());
     block_on(async {
-        let client = log_in(&sidecar.grpc().await, "app", "secret").await.unwrap();
+        let mut client = sidecar.grpc().await;
+        client.token = Some(std::fs::read_to_string(cluster.path("token")).unwrap());
         let changing = async {
             sleep(Duration::from_secs(1)).await;
             change(&sidecar);
@@ -65,11 +66,18 @@ fn run_scenario(cluster: &Cluster, scenario: &str, flags: &[&str], change: impl 
     });
 }
 
-/// Stores the password of `app`, grants lease 1 through a sidecar, and then kills these nodes.
+/// Stores the password of `app`, and a token from a sidecar that then stops. Also grants lease 1,
+/// and then kills these nodes.
 fn prepare(cluster: Cluster, killed: &[&str]) -> Cluster {
     std::fs::write(cluster.path("secret"), "secret").unwrap();
-    let sidecar = Server::sidecar(&cluster);
-    block_on(async { grant(&sidecar.grpc().await, 1).await });
+    write_users_file(&cluster, "users", "write");
+    let users = format!("--etcd-users={}", cluster.path("users").display());
+    let sidecar = Server::sidecar_with(&cluster, &[&users]);
+    block_on(async {
+        let client = log_in(&sidecar.grpc().await, "app", "secret").await.unwrap();
+        std::fs::write(cluster.path("token"), client.token.as_ref().unwrap()).unwrap();
+        grant(&client, 1).await;
+    });
     killed.iter().for_each(|node| cluster.kill(node));
     cluster
 }

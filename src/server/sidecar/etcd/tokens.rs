@@ -101,11 +101,12 @@ impl Password {
     }
 
     async fn salted_token(&self, etcd: &Etcd) -> Result<String, Status> {
-        // A sidecar learns the ID from the first response of a node.
+        // A sidecar learns the ID when it first reaches a node, even if the request fails.
         if etcd.cluster.id().is_none() {
-            Box::pin(etcd.send(Request::txn(Txn::default()))).await?;
+            let _may_fail = Box::pin(etcd.send(Request::txn(Txn::default()))).await;
         }
-        let cluster = etcd.cluster.id().ok_or(Status::NO_LEADER)?;
+        // etcd's Go client resumes a stream after this error, but not after `NO_LEADER`.
+        let cluster = etcd.cluster.id().ok_or(Status::TIMED_OUT)?;
         let token = {
             let mut salted = self.salted.lock().unwrap_or_else(PoisonError::into_inner);
             salted.take_if(|(known, _)| *known != cluster);

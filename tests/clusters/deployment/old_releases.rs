@@ -185,7 +185,7 @@ fn running_nodes_before_0_7_0_are_refused_until_they_are_stopped() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start_with(&[("node1", ALL_ROLES)], Quorums::Majority);
     cluster.ssh("node1", "paxos put k before").expect(0);
-    let old_binary = next_release::relabelled(&cluster, OLD_VERSION, 8);
+    let old_binary = next_release::relabelled(&cluster, OLD_VERSION, 9);
     let refused = cluster.ctl(&["upgrade", "--yes", "--binary", old_binary.to_str().unwrap()]);
     assert!(refused.expect(BAD_SETTINGS).output().contains("0.7.0 or later is needed"));
 

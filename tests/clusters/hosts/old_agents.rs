@@ -13,7 +13,7 @@ const OLD_VERSION: &str = "0.6.0";
 /// Replaces node1's binary with a script of the old release. As an agent, it greets and then exits.
 /// It cannot read a log or run a node. With `is_running`, a node of that release runs meanwhile.
 fn install_old_release(cluster: &Cluster, is_running: bool) -> String {
-    let binary = next_release::relabelled(cluster, OLD_VERSION, 8);
+    let binary = next_release::relabelled(cluster, OLD_VERSION, 9);
     let installed = cluster.directory("node1").join("paxos");
     let install = |from, to| {
         run(Command::new("install").args(["-m", "755"]).arg(from).arg(to), b"").expect(0);

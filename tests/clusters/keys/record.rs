@@ -170,7 +170,7 @@ fn every_copy_refuses_a_revoked_sidecar_and_installs_a_removed_one() {
     copy(&cluster, "third");
     set_sidecars(&cluster, &[APP]);
     cluster.deploy().expect(0);
-    ctl(&cluster, "keys", "keys revoke sidecar@app").expect(0);
+    cluster.keys(&["revoke", "sidecar@app"]).expect(0);
 
     // The compromised host deletes its credentials, so that it looks like a new host.
     cluster.ctl(&["stop", "sidecar@app"]).expect(0);

@@ -14,7 +14,7 @@ use std::path::PathBuf;
 /// The help text below the flags.
 const ENVIRONMENT: &str = "Each setting can also be set in the --config file (ssh_config: FILE) \
     or in the environment (PAXOS_CFG__SSH_CONFIG=FILE). Flags override the environment, which \
-    overrides the file.";
+    overrides the file. If none of them sets ssh_config, PAXOS_SSH_CONFIG is used.";
 
 /// Builds the argument parser of `paxos sidecar`, with one flag per setting.
 pub fn grammar() -> Command {
@@ -25,6 +25,7 @@ pub fn grammar() -> Command {
         let help = format!("{} [default: {}]", setting.summary, setting.default);
         let flag = Arg::new(setting.flag).long(setting.flag).value_name(setting.value).help(help);
         match setting.flag {
+            "ssh-config" => flag.short('F'),
             AWAIT_IMPORT => flag.num_args(0..=1).default_missing_value("true"),
             TRUST_NETWORK | "etcd-listen" => flag.action(clap::ArgAction::Append),
             _ => flag,
@@ -63,6 +64,10 @@ fn settings(args: Vec<OsString>) -> Result<Option<SidecarSettings>, Failure> {
         }
     };
     let mut values = Values::default();
+    // This variable is meant for all commands, so any setting of the sidecar itself overrides it.
+    if let Some(path) = environment::path("PAXOS_SSH_CONFIG") {
+        values.set("ssh_config", path.to_string_lossy().into_owned(), "PAXOS_SSH_CONFIG".into())?;
+    }
     if let Some(path) = given.get_one::<String>("config") {
         values.read_file(&PathBuf::from(path))?;
     }

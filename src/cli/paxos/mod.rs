@@ -59,7 +59,7 @@ Run a server:
   sidecar [FLAGS]       connect an application to the cluster (--help lists FLAGS)
 
 Connection flags:
-  -F SSH_CONFIG         connect to the nodes in this file (or PAXOS_SSH_CONFIG)
+  -F, --ssh-config FILE connect to the nodes in this file (or PAXOS_SSH_CONFIG)
   --to NODE[,NODE]      use the first of these nodes that can serve the request
                         (or PAXOS_TO; default: all nodes)
   --socket PATH         use the socket of a local node or sidecar (or PAXOS_SOCKET)
@@ -83,8 +83,8 @@ pub fn run(args: Vec<OsString>) -> u8 {
     if words.first().is_some_and(|arg| arg == b"node") {
         return run_node(&words[1..]);
     }
-    if words.first().is_some_and(|arg| arg == b"sidecar") {
-        return super::sidecar::run(words.into_iter().skip(1).map(OsString::from_vec).collect());
+    if let Some(flags) = sidecar_flags(&words) {
+        return super::sidecar::run(flags);
     }
     signals::exit_on_sigterm_as_init();
     sockets::claim_own_login();
@@ -137,14 +137,6 @@ fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     }
     let (route, typed, args) = split_route(args)?;
     with_invocation(|invocation| invocation.connection_flags = typed);
-    if let (Some(config), Some(b"sidecar")) = (&route.ssh_config, args.first().map(Vec::as_slice)) {
-        let config = shell_words::quote(&config.to_string_lossy()).into_owned();
-        let hint = format!("run: paxos sidecar --ssh-config {config}");
-        return Err(Failure::usage(
-            "a sidecar has its own flags, which follow the word sidecar",
-            hint,
-        ));
-    }
     if args == [rpc::RPC] {
         return Ok(Plan::Rpc(endpoints(&route.or_environment()?)?));
     }
@@ -174,6 +166,19 @@ fn prepare(args: Vec<Vec<u8>>) -> Result<Plan, Failure> {
     }
     let are_chosen = route.to.is_some_and(|to| to != ANY_NODE);
     Ok(Plan::Send(Nodes { endpoints, are_chosen }, request))
+}
+
+/// Returns the flags of a sidecar if `words` start one. As with any other command, `-F` may come
+/// before the word `sidecar`.
+fn sidecar_flags(words: &[Vec<u8>]) -> Option<Vec<OsString>> {
+    let position = match words.first()?.as_slice() {
+        b"-F" | b"--ssh-config" => 2,
+        flag if flag.starts_with(b"--ssh-config=") => 1,
+        _ => 0,
+    };
+    let flags = words.iter().enumerate().filter(|(index, _)| *index != position);
+    let flags = flags.map(|(_, word)| OsString::from_vec(word.clone()));
+    (words.get(position)? == b"sidecar").then(|| flags.collect())
 }
 
 /// Returns the result of a command that runs locally, or `None` if the command needs a node.
@@ -247,8 +252,9 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
             });
         // In `leader transfer --to NODE`, the user means the next leader. Do not take that for the
         // connection flag, but leave it for the parser to reject.
-        let is_connection_flag = matches!(&name[..], b"-F" | b"--socket" | b"--cluster")
-            || (name == b"--to" && verb.is_none_or(|verb| verb.name != "leader"));
+        let is_connection_flag =
+            matches!(&name[..], b"-F" | b"--ssh-config" | b"--socket" | b"--cluster")
+                || (name == b"--to" && verb.is_none_or(|verb| verb.name != "leader"));
         if verb_flag.is_some() || !is_connection_flag {
             let takes_next =
                 inline_value.is_none() && verb_flag.is_some_and(|flag| flag.value.is_some());
@@ -268,7 +274,7 @@ fn split_route(args: Vec<Vec<u8>>) -> Result<(Route, String, Vec<Vec<u8>>), Fail
         typed += &format!(" {flag} {}", shell_words::quote(&String::from_utf8_lossy(&value)));
         let value = OsString::from_vec(value);
         match flag.as_str() {
-            "-F" => route.ssh_config = Some(value.into()),
+            "-F" | "--ssh-config" => route.ssh_config = Some(value.into()),
             "--to" => route.to = Some(value.to_string_lossy().into_owned()),
             "--cluster" => route.cluster = Some(value.to_string_lossy().into_owned()),
             _ => route.socket = Some(value.into()),

@@ -339,12 +339,13 @@ impl Values {
     /// Returns whether to open `socket`, which is the socket for the `paxos` command or the HTTP
     /// API. The socket is skipped only if all of these are true:
     ///
-    /// * The sidecar serves the etcd API, so it is useful without this socket.
+    /// * The user asked for another socket or port, so the sidecar is useful without this one.
     /// * The socket's path was left at its default.
     /// * The directory of that path does not exist.
     fn is_wanted(&self, flag: &str, socket: &Path) -> bool {
-        let is_for_etcd = ["etcd-socket", "etcd-listen"].iter().any(|it| self.is_on(it));
-        !is_for_etcd || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)
+        let listeners = ["socket", "api-socket", "api-listen", "etcd-socket", "etcd-listen"];
+        let has_another = listeners.iter().any(|it| self.0.contains_key(it) && self.is_on(it));
+        !has_another || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)
     }
 
     /// Returns whether the setting has any value other than `off`.

@@ -78,6 +78,30 @@ fn check_output_and_exit_codes(sidecar: &Sidecar) {
 }
 
 #[test]
+fn a_sidecar_finds_its_ssh_config_like_any_other_command() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let sh = |script: &str| crate::coordination::sh(&cluster, script);
+    for start in [
+        "paxos sidecar",
+        "PAXOS_SSH_CONFIG=wrong paxos sidecar -F $config",
+        "PAXOS_SSH_CONFIG=wrong paxos -F $config sidecar",
+        "PAXOS_SSH_CONFIG=wrong paxos --ssh-config=$config sidecar",
+        "PAXOS_SSH_CONFIG=wrong PAXOS_CFG__SSH_CONFIG=$config paxos sidecar",
+    ] {
+        // The sidecar is asked for one socket, and must not fail on the default of the other.
+        sh(&format!(
+            "config=$PAXOS_SSH_CONFIG; {start} --socket app.sock & sidecar=$!
+            until paxos --socket app.sock put k v; do kill -0 $sidecar || exit 1; sleep 0.1; done
+            kill $sidecar; wait $sidecar"
+        ))
+        .expect(0);
+    }
+    let get = r#"config=$PAXOS_SSH_CONFIG; PAXOS_SSH_CONFIG= paxos --ssh-config "$config" get k"#;
+    assert_eq!(sh(get).expect(0).stdout(), "v\n");
+}
+
+#[test]
 fn a_sidecar_that_cannot_start_reports_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let sidecar = |args: &[&str]| {

@@ -32,13 +32,13 @@ pub(crate) struct RotationArgs {
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Reissues the host certificates of all nodes, with the same CA
-    #[arg(long)]
+    #[arg(long, help_heading = "Advanced")]
     hosts: bool,
     /// Reissues the peer certificates of all nodes, with the same CA
-    #[arg(long)]
+    #[arg(long, help_heading = "Advanced")]
     peers: bool,
     /// Reissues the certificates of people in the keys directory, with the same CA
-    #[arg(long)]
+    #[arg(long, help_heading = "Advanced")]
     operators: bool,
     /// Replaces every key, so that a lost copy of the keys directory becomes worthless
     #[arg(long)]

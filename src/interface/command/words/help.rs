@@ -32,9 +32,14 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Monitor the cluster",
         &["status", "health", "top", "usage", "users", "metrics", "logs", "trace"],
     ),
-    ("Administer the cluster", &["members", "leader", "config", "trust", "version"]),
+    ("Administer the cluster", &["members", "leader", "config"]),
     ("Get help", &["help"]),
+    ("Advanced", &["trust", "version"]),
 ];
+
+/// The flags that only the authors of client libraries need, each with its command.
+const ADVANCED_FLAGS: &[(&str, &str)] =
+    &[("lease", "--id"), ("lease", "--lock"), ("lease", "--holders"), ("lease", "--value")];
 
 const CLOSING: &str = "\
 \"paxos help COMMAND\" shows the details of a command.
@@ -83,9 +88,13 @@ pub fn about(spec: &VerbSpec) -> String {
     if !spec.details.is_empty() {
         let _ = write!(text, "\n{}\n", spec.details);
     }
-    if !spec.flags.is_empty() {
-        text.push_str("\nFlags:\n");
-        flags(&mut text, spec.flags);
+    let (advanced, ordinary): (Vec<&FlagSpec>, Vec<&FlagSpec>) =
+        spec.flags.iter().partition(|flag| ADVANCED_FLAGS.contains(&(spec.name, flag.long)));
+    for (heading, specs) in [("Flags", ordinary), ("Advanced flags", advanced)] {
+        if !specs.is_empty() {
+            let _ = writeln!(text, "\n{heading}:");
+            flags(&mut text, specs);
+        }
     }
     text.push_str("\nFlags of every command:\n");
     flags(&mut text, COMMON_FLAGS);
@@ -98,7 +107,7 @@ pub fn no_shell() -> &'static str {
      All commands: ssh NODE paxos help\n"
 }
 
-fn flags(text: &mut String, specs: &[FlagSpec]) {
+fn flags<'a>(text: &mut String, specs: impl IntoIterator<Item = &'a FlagSpec>) {
     for spec in specs {
         let short = spec.short.map(|short| format!("{short}, ")).unwrap_or_default();
         let value = spec.value.map(|value| format!(" {value}")).unwrap_or_default();

@@ -24,6 +24,14 @@ const VERBS: &[(&[&str], Hint)] = &[
     (&["stat", "stats"], || {
         paxos_hint!("use {} for a key's revisions, or {}", "get KEY -o json", "status")
     }),
+    (&["unlock", "release"], || {
+        paxos_hint!(
+            "a lock is released when its command exits; to take it from its holder, find the \
+             holder's lease with {}, and run {}",
+            "lock NAME --show",
+            "lease revoke ID"
+        )
+    }),
     (&["member", "peers", "nodes"], || paxos_hint!("use {}", "members")),
     (&["endpoint", "info", "operator", "ping", "ruok"], || {
         paxos_hint!("use {} or {}", "status", "health")

@@ -36,8 +36,8 @@ pub(super) struct Arguments {
     /// The Ansible inventory: a file or a directory
     #[arg(short, long, global = true, value_name = "FILE", env = "PAXOS_INVENTORY")]
     pub(super) inventory: Option<PathBuf>,
-    /// Directory of the cluster's credentials [default: keys/CLUSTER next to the inventory's
-    /// folder, or inside that folder if it is your home directory]
+    /// Directory of the cluster's credentials [default: keys/CLUSTER in or next to the
+    /// inventory's folder]
     #[arg(long, global = true, value_name = "DIR", env = "PAXOS_KEYS_DIR")]
     pub(super) keys_dir: Option<PathBuf>,
     /// Stores the credentials in this Kubernetes Secret in the pods' namespace; the keys directory

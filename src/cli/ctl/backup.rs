@@ -18,8 +18,8 @@ use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_controller::facts::found::Facts;
 use paxos_ssh_controller::facts::gather::gather;
 use paxos_ssh_controller::facts::state::{Backup, UNPACKED_BACKUP};
-use paxos_ssh_controller::keys::default_directory;
 use paxos_ssh_controller::keys::inherited::{Inheritance, bundles_in_backup, bundles_in_folder};
+use paxos_ssh_controller::keys::location::Places;
 use paxos_ssh_controller::plan::planner::plan;
 use paxos_ssh_controller::plan::step::{Action, Plan};
 use paxos_ssh_controller::tools::backup::{confirm_at, save_to};
@@ -282,8 +282,11 @@ fn inherit_revocations(
     }
 
     // The old cluster's keys directory may still exist next to this one, and know more revocations.
-    let usual = default_directory(&cluster.file, &cluster.topology.cluster);
-    for folder in [&cluster.keys_dir, &usual].into_iter().filter_map(|it| it.parent()) {
+    let Places { inside, above, .. } = Places::of(&cluster.file, &cluster.topology.cluster);
+    for folder in BTreeSet::from([&cluster.keys_dir, &inside, &above].map(|it| it.parent()))
+        .into_iter()
+        .flatten()
+    {
         bundles.extend(bundles_in_folder(backup.cluster, folder));
     }
 

@@ -9,7 +9,7 @@ use paxos_ssh_controller::desired::{Desired, files, state_directory};
 use paxos_ssh_controller::facts::cluster::Cluster;
 use paxos_ssh_controller::host::reach::host_pool::HostPool;
 use paxos_ssh_controller::host::watch::Watched;
-use paxos_ssh_controller::keys::default_directory;
+use paxos_ssh_controller::keys::location::Places;
 use paxos_ssh_interface::advice::with_invocation;
 use paxos_ssh_interface::files::environment;
 use paxos_ssh_interface::wire::error::{Code, Failure};
@@ -120,9 +120,8 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
     let file =
         std::fs::canonicalize(file).map_err(|error| path_error("the inventory", file, error))?;
     let absolute = |path: &Path| plain(path).map_err(|error| path_error("the keys", path, error));
-    let default_keys_dir = absolute(&default_directory(&file, &topology.cluster))?;
-    let keys_dir =
-        parsed.keys_dir.as_deref().map_or_else(|| Ok(default_keys_dir.clone()), absolute)?;
+    let default_keys_dir = Places::of(&file, &topology.cluster).choose().and_then(absolute);
+    let keys_dir = parsed.keys_dir.as_deref().map_or_else(|| default_keys_dir.clone(), absolute)?;
     if keys_dir.starts_with(&file) {
         let message = format!(
             "the keys directory {} is inside the inventory, where Ansible would read its files",
@@ -130,7 +129,10 @@ pub(super) fn open(parsed: &Arguments, file: &Path) -> Result<(Cluster, Desired)
         );
         return Err(Failure::new(Code::BadSettings, message, "choose another with --keys-dir"));
     }
-    record_flags(typed_path, (keys_dir != default_keys_dir).then_some(keys_dir.as_path()));
+    record_flags(
+        typed_path,
+        (default_keys_dir.as_ref() != Ok(&keys_dir)).then_some(keys_dir.as_path()),
+    );
 
     let tool = std::env::current_exe();
     let tool =

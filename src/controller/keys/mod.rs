@@ -46,6 +46,7 @@ pub(super) mod ignored;
 pub mod inherited;
 pub mod issued;
 pub mod issuer;
+pub mod location;
 mod lock;
 pub(crate) mod merge;
 pub mod narrowing;
@@ -63,13 +64,11 @@ use ca_stages::new_ca_file;
 use files::{exists, read_optional, read_public};
 use issuer::ca_file;
 use paxos_ssh_core::paxos::ballot::ClusterId;
-use paxos_ssh_interface::files::environment;
 use paxos_ssh_interface::transport::pki::bundle::CaRole;
 use paxos_ssh_interface::transport::pki::certify::{self, Certificate, PublicKey};
 use paxos_ssh_interface::transport::pki::checks::check_signature;
 use paxos_ssh_interface::transport::pki::identity::{self, TrustError};
 use paxos_ssh_interface::transport::pki::trust_bundle::{Bundle, Revocation};
-use rustix::fs::{Access, access};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -87,51 +86,6 @@ pub const OPERATOR: &str = "operator";
 
 pub(super) const KNOWN_HOSTS: &str = "known_hosts";
 pub(super) const SERIAL: &str = "serial";
-
-/// Returns the default keys directory for an inventory in the directory `DIR`. The first rule that
-/// applies decides:
-///
-/// 1. `DIR/../keys/CLUSTER`, if it exists and is writable.
-/// 2. `DIR/keys/CLUSTER`, if it exists and `DIR/../keys/CLUSTER` cannot be created.
-/// 3. `DIR/../keys/CLUSTER`, if it exists, or may exist in a directory that cannot be read.
-/// 4. `DIR/keys/CLUSTER`, in any of these cases:
-///    * `DIR` is the home directory.
-///    * `DIR` is writable, but `DIR/../keys/CLUSTER` cannot be created.
-///    * `DIR` is directly under `/`, and `/keys` does not exist.
-/// 5. `DIR/../keys/CLUSTER` otherwise.
-pub fn default_directory(inventory: &Path, cluster: &str) -> PathBuf {
-    let parent = inventory.parent().unwrap_or(Path::new(""));
-    let folder = if inventory.is_dir() { inventory } else { parent };
-    let home = environment::path("HOME");
-    let home = home.and_then(|home| fs::canonicalize(home).ok());
-    let is_writable = |path: &Path| access(path, Access::WRITE_OK | Access::EXEC_OK).is_ok();
-    directory_for(folder, home.as_deref(), cluster, is_writable)
-}
-
-/// Applies the rules of [`default_directory`]. `folder` is the inventory's directory.
-fn directory_for(
-    folder: &Path,
-    home: Option<&Path>,
-    cluster: &str,
-    is_writable: impl Fn(&Path) -> bool,
-) -> PathBuf {
-    let above = folder.join("..").join("keys");
-    let usual = above.join(cluster);
-    if is_writable(&usual) {
-        return usual;
-    }
-    let inside = folder.join("keys").join(cluster);
-    let is_at_root = folder.parent().is_some_and(|parent| parent.parent().is_none());
-    // Whether `../keys` is a suitable location, going by the first and the last case of rule 4.
-    let may_use_above = home != Some(folder) && (!is_at_root || above.exists());
-    let parent = if above.exists() { above } else { folder.join("..") };
-    let can_create = may_use_above && is_writable(&parent);
-    if inside.exists() && !can_create {
-        return inside;
-    }
-    let may_exist = usual.try_exists().unwrap_or(may_use_above);
-    if may_exist || can_create || (may_use_above && !is_writable(folder)) { usual } else { inside }
-}
 
 /// A file for a node's keys directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -362,38 +316,5 @@ pub(super) mod tests {
             force_command: Some("paxos health".to_owned()),
         };
         issuer.issue(&grant, lifetime, None, now).unwrap().serial
-    }
-
-    #[test]
-    fn keys_are_next_to_the_inventory_folder_or_inside_a_home_directory() {
-        let root = tempfile::tempdir().unwrap();
-        let home = root.path().join("home");
-        let inventory = root.path().join("inventory");
-        fs::create_dir_all(&home).unwrap();
-        fs::create_dir_all(&inventory).unwrap();
-        let location = |folder: &Path| directory_for(folder, Some(&home), "c", Path::exists);
-        assert_eq!(location(&inventory), inventory.join("../keys/c"));
-        assert_eq!(location(&home), home.join("keys/c"));
-        if !Path::new("/keys").exists() {
-            let found = directory_for(Path::new("/tmp"), None, "c", Path::exists);
-            assert_eq!(found, Path::new("/tmp/keys/c"));
-        }
-        // An existing `../keys/c` is used even if the inventory is in the home directory.
-        fs::create_dir_all(root.path().join("keys/c")).unwrap();
-        assert_eq!(location(&home), home.join("../keys/c"));
-    }
-
-    #[test]
-    fn existing_keys_are_found_although_they_are_read_only() {
-        for place in ["../keys/c", "keys/c"] {
-            for is_inventory_writable in [false, true] {
-                let root = tempfile::tempdir().unwrap();
-                let folder = root.path().join("inventory");
-                fs::create_dir(&folder).unwrap();
-                fs::create_dir_all(folder.join(place)).unwrap();
-                let is_writable = |path: &Path| is_inventory_writable && path == folder;
-                assert_eq!(directory_for(&folder, None, "c", is_writable), folder.join(place));
-            }
-        }
     }
 }

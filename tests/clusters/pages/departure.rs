@@ -5,7 +5,7 @@ use super::shell::Shell;
 use super::transcript;
 use crate::{exit, permit};
 
-const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/run/keys.md");
+pub(super) const MANUAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/run/keys.md");
 
 /// Deploys the cluster and the users that the procedure's example names. The colleague carol then
 /// issues a certificate that only her copy `old` knows, and copies the nodes' private keys.
@@ -48,7 +48,7 @@ fn login(key: &str, certificate: &str) -> String {
     )
 }
 
-fn expect(shell: &mut Shell, command: &str, expected: i32) -> String {
+pub(super) fn expect(shell: &mut Shell, command: &str, expected: i32) -> String {
     let (code, output) = shell.run(command);
     assert_eq!(code, expected, "`{command}` printed:\n{output}");
     output

@@ -4,6 +4,7 @@
 //! No step may depend on typing speed, so the English pages are typed slowly and the Portuguese
 //! pages are pasted. `tests/library/docs` checks that both languages have the same commands.
 
+mod application_key;
 mod departure;
 mod shell;
 mod transcript;
@@ -22,7 +23,7 @@ const OPTIONAL_PROGRAMS: [&str; 2] = ["etcdctl", "python3"];
 
 /// Commands that contain one of these texts are skipped, because they need other hosts or
 /// Kubernetes. `scripts/testbed` and `scripts/kubernetes` test those deployments.
-const NOT_LOCAL: [&str; 3] = ["deploy inventory/my.yaml", "inventory/kubernetes.yaml", "kubectl"];
+const NOT_LOCAL: [&str; 3] = ["deploy inventory.yaml", "inventory/kubernetes.yaml", "kubectl"];
 
 /// Runs the commands of `page` in one shell, with a `pause` before each, and checks their output.
 fn run_page(page: &str, pause: Duration) {

@@ -1799,6 +1799,7 @@ class SshChannel(Channel):
         self._is_logging_in, self._is_stopped = behind_sshd, False
         self._login_deadline = time.monotonic() + LOGIN_SECONDS_MAX
         options = [*AFTER_LOGIN, *options] if behind_sshd else options
+        options = ["-s", *options] if command == RPC_SUBSYSTEM else options
         try:
             with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
                 self.stream, output = socket_pair(ours, theirs)
@@ -2373,6 +2374,8 @@ class LinkAttempt(Attempt):
 # A node allows 32 sessions at once, and 10,000 in total. It may still count closed sessions when it
 # receives new ones, so the client uses less than half.
 SESSIONS_MAX, SESSIONS_TOTAL_MAX = 15, 9000
+# The sshd of a host allows 10 sessions by default, and the connection's own channel is one.
+HOST_SESSIONS_MAX = 4
 MASTER_IDLE_SECONDS = 60
 
 # ssh expands some characters in a path, and adds a suffix that must still fit a socket address.
@@ -2432,7 +2435,8 @@ class MasterChannel(SshChannel):
     has finished. From then on, the socket can be reached only through a file descriptor.
     """
 
-    def __init__(self, node: str, options: list[str], folder: str | None) -> None:
+    def __init__(self, node: str, options: list[str], folder: str | None, command: bytes,
+                 behind_sshd: bool) -> None:
         self._control: int | None = None
         self._private = PrivateDirectory()
         path = self._socket_path = f"{self._private.path}/s"
@@ -2440,8 +2444,7 @@ class MasterChannel(SshChannel):
             if not PLAIN_FOLDER.fullmatch(self._private.path):
                 raise LocalError(f"ssh cannot create the socket {path}", "change TMPDIR")
             sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", path]
-            super().__init__(node, ["-s", *sharing, *options], folder, RPC_SUBSYSTEM, None, [],
-                             False)
+            super().__init__(node, [*sharing, *options], folder, command, None, [], behind_sshd)
         except BaseException:
             self._private.remove()
             raise
@@ -2483,24 +2486,26 @@ class Master(Link):
 
     channel: MasterChannel
 
-    def __init__(self, channel: MasterChannel, credentials: object) -> None:
+    def __init__(self, channel: MasterChannel, credentials: object, is_on_host: bool) -> None:
         # Identifies the versions of the files with which the connection has logged in.
         self.credentials = credentials
         self.has_refused = False
+        self._is_on_host = is_on_host
         self._sessions: set[object] = set()
         self._opened = 0
         super().__init__(channel, MASTER_IDLE_SECONDS)
 
-    def session(self, command: bytes, connect_seconds: float) -> Channel | None:
-        """Starts a command without input. Returns None if it needs a connection of its own."""
-        if not (self.is_open and self.is_usable) or len(self._sessions) >= SESSIONS_MAX:
+    def session(self, command: bytes, stdin: bytes, connect_seconds: float) -> Channel | None:
+        """Starts a command. Returns None if it needs a connection of its own."""
+        sessions_max = HOST_SESSIONS_MAX if self._is_on_host else SESSIONS_MAX
+        if not (self.is_open and self.is_usable) or len(self._sessions) >= sessions_max:
             return None
         self._sessions.add(ticket := object())
         self._opened += 1
         if self._opened >= SESSIONS_TOTAL_MAX:
             self.is_usable = False
         try:
-            return SessionChannel(self, ticket, command, connect_seconds)
+            return SessionChannel(self, ticket, command, stdin, connect_seconds)
         except BaseException as error:
             self.is_usable = False
             self.release(ticket)
@@ -2526,7 +2531,7 @@ class SessionChannel(Channel):
     The node gets `connect_seconds` to open the session, as it would to accept a new connection.
     """
 
-    def __init__(self, master: Master, ticket: object, command: bytes,
+    def __init__(self, master: Master, ticket: object, command: bytes, stdin: bytes,
                  connect_seconds: float) -> None:
         super().__init__(master.node)
         self._master, self._ticket = master, ticket
@@ -2534,12 +2539,12 @@ class SessionChannel(Channel):
         with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
             self.stream, output = socket_pair(ours, theirs)
             self._stderr, stderr = socket_pair(ours, theirs)
-            no_input = os.open(os.devnull, os.O_RDONLY)
-            theirs.callback(os.close, no_input)
+            given = input_file(stdin)
+            theirs.callback(given.close)
             self._control = master.channel.connect()
             ours.callback(self._control.close)
             self._control.sendall(session_request(command), SEND_FLAGS)
-            for descriptor in no_input, output.fileno(), stderr.fileno():
+            for descriptor in given.fileno(), output.fileno(), stderr.fileno():
                 rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", descriptor)
                 self._control.sendmsg([b"\0"], [rights], SEND_FLAGS)
             self._bind()
@@ -2852,6 +2857,12 @@ class BaseClient(ProcessBound):
     def _is_on_host(self, node: str) -> bool:
         return self._config is not None and node in self._config.on_hosts
 
+    def _lacks_frames(self, node: str) -> bool:
+        return self._is_on_host(node) and time.monotonic() < self._commands_until
+
+    def _rpc_command(self, node: str) -> bytes:
+        return RPC_COMMAND if self._is_on_host(node) else RPC_SUBSYSTEM
+
     def _seconds_per_node(self) -> float:
         return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
 
@@ -2879,9 +2890,8 @@ class BaseClient(ProcessBound):
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 seconds = self._seconds_to_connect(node)
                 options = [*self.options, "-o", f"ConnectTimeout={seconds}"]
-                options += ["-s"] if command == RPC_SUBSYSTEM else []
                 master = self._master(self._config, node, options) if may_share else None
-                channel = (master and master.session(command, seconds)) or SshChannel(
+                channel = (master and master.session(command, stdin or b"", seconds)) or SshChannel(
                     node, options, self._folder, command, stdin, self._config.certificates(node),
                     self._is_behind_sshd(node))
             else:
@@ -2895,7 +2905,7 @@ class BaseClient(ProcessBound):
 
         No command waits for this connection, so its failures need no reporting.
         """
-        if sys.platform != "linux" or self._is_behind_sshd(node) or EXITING.is_set():
+        if sys.platform != "linux" or self._lacks_frames(node) or EXITING.is_set():
             return None
         credentials, now = config.credentials_stamp(node), time.monotonic()
         if master := self._masters.get(node):
@@ -2909,9 +2919,10 @@ class BaseClient(ProcessBound):
         elif now >= self._masters_due[node]:
             self._masters_due[node] = now + MASTER_RETRY_SECONDS
             with contextlib.suppress(OSError):
-                channel = MasterChannel(node, options, self._folder)
+                channel = MasterChannel(node, options, self._folder, self._rpc_command(node),
+                                        self._is_behind_sshd(node))
                 self._channels.add(channel)
-                self._masters[node] = Master(channel, credentials)
+                self._masters[node] = Master(channel, credentials, self._is_on_host(node))
         return None
 
     def _link(self, lane: str, node: str) -> Link | None:
@@ -2934,11 +2945,10 @@ class BaseClient(ProcessBound):
                 for its_lane, _ in self._links.copy():
                     self._retire(its_lane, Link.lacks_frames)
             self._retire(lane, lambda old: not old.is_usable or not self._should_keep(old, node))
-            is_on_host = self._is_on_host(node)
             if (lane, node) not in self._links:
-                if is_on_host and time.monotonic() < self._commands_until:
+                if self._lacks_frames(node):
                     return None
-                channel = self._open(node, RPC_COMMAND if is_on_host else RPC_SUBSYSTEM, None)
+                channel = self._open(node, self._rpc_command(node), None)
                 idle = math.inf if lane in (CALLS, RENEWALS) else WATCHES_IDLE_SECONDS
                 try:
                     link = Link(channel, SOCKET_IDLE_SECONDS if self._is_local else idle)
@@ -3018,6 +3028,10 @@ RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 # A larger request exceeds the node's limits. As a frame, it might make the node close the link.
 REQUEST_BYTES_MAX = 2 << 20
 
+# ssh reads a file of this size with one system call.
+SINGLE_READ_BYTES = 8192
+EXPORT_START = b'{"export":"begin"'
+
 # A stream pauses this long before it tries the next node. After each round through all nodes it
 # pauses twice as long as after the previous round, up to the maximum.
 RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
@@ -3031,8 +3045,11 @@ def open_command(client: BaseClient, node: str, request: Request, timeout: float
                  stdin: bytes = b"") -> Channel:
     """Starts a request as a standalone command. Recipes may share an ssh connection."""
     command, data = request.command(timeout)
-    # On a shared connection, a node could mistake interrupted input for complete input.
-    may_share = not (request.frame or request.data or stdin) and len(command) <= OPERAND_BYTES_MAX
+    # On a shared connection, a node could mistake interrupted input for complete input. That cannot
+    # happen to input that ssh reads at once, or to an export, which marks its own end.
+    is_input_safe = len(stdin) <= SINGLE_READ_BYTES or stdin.startswith(EXPORT_START)
+    is_recipe = not (request.frame or request.data)
+    may_share = is_recipe and is_input_safe and len(command) <= OPERAND_BYTES_MAX
     return client._open(node, command, stdin or data, may_share)
 
 

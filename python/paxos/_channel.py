@@ -22,6 +22,7 @@ from ._certificate import certificate_fault
 from ._config import file_stamp
 from ._errors import (Busy, CertificateLapsed, Denied, Error, LocalError, NoListener, NoProgram,
                       NoQuorum, SshError, local_error)
+from ._frames import RPC_SUBSYSTEM
 from ._process import EXITING, FORK_LOCK, ProcessBound
 from ._waiting import Waiting, start_thread
 
@@ -185,6 +186,7 @@ class SshChannel(Channel):
         self._is_logging_in, self._is_stopped = behind_sshd, False
         self._login_deadline = time.monotonic() + LOGIN_SECONDS_MAX
         options = [*AFTER_LOGIN, *options] if behind_sshd else options
+        options = ["-s", *options] if command == RPC_SUBSYSTEM else options
         try:
             with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
                 self.stream, output = socket_pair(ours, theirs)

@@ -184,6 +184,12 @@ class BaseClient(ProcessBound):
     def _is_on_host(self, node: str) -> bool:
         return self._config is not None and node in self._config.on_hosts
 
+    def _lacks_frames(self, node: str) -> bool:
+        return self._is_on_host(node) and time.monotonic() < self._commands_until
+
+    def _rpc_command(self, node: str) -> bytes:
+        return RPC_COMMAND if self._is_on_host(node) else RPC_SUBSYSTEM
+
     def _seconds_per_node(self) -> float:
         return max(self.timeout / len(self.nodes), NODE_SECONDS_MIN)
 
@@ -211,9 +217,8 @@ class BaseClient(ProcessBound):
             elif node in self.nodes and (self._config.nodes or not self._listed):
                 seconds = self._seconds_to_connect(node)
                 options = [*self.options, "-o", f"ConnectTimeout={seconds}"]
-                options += ["-s"] if command == RPC_SUBSYSTEM else []
                 master = self._master(self._config, node, options) if may_share else None
-                channel = (master and master.session(command, seconds)) or SshChannel(
+                channel = (master and master.session(command, stdin or b"", seconds)) or SshChannel(
                     node, options, self._folder, command, stdin, self._config.certificates(node),
                     self._is_behind_sshd(node))
             else:
@@ -227,7 +232,7 @@ class BaseClient(ProcessBound):
 
         No command waits for this connection, so its failures need no reporting.
         """
-        if sys.platform != "linux" or self._is_behind_sshd(node) or EXITING.is_set():
+        if sys.platform != "linux" or self._lacks_frames(node) or EXITING.is_set():
             return None
         credentials, now = config.credentials_stamp(node), time.monotonic()
         if master := self._masters.get(node):
@@ -241,9 +246,10 @@ class BaseClient(ProcessBound):
         elif now >= self._masters_due[node]:
             self._masters_due[node] = now + MASTER_RETRY_SECONDS
             with contextlib.suppress(OSError):
-                channel = MasterChannel(node, options, self._folder)
+                channel = MasterChannel(node, options, self._folder, self._rpc_command(node),
+                                        self._is_behind_sshd(node))
                 self._channels.add(channel)
-                self._masters[node] = Master(channel, credentials)
+                self._masters[node] = Master(channel, credentials, self._is_on_host(node))
         return None
 
     def _link(self, lane: str, node: str) -> Link | None:
@@ -266,11 +272,10 @@ class BaseClient(ProcessBound):
                 for its_lane, _ in self._links.copy():
                     self._retire(its_lane, Link.lacks_frames)
             self._retire(lane, lambda old: not old.is_usable or not self._should_keep(old, node))
-            is_on_host = self._is_on_host(node)
             if (lane, node) not in self._links:
-                if is_on_host and time.monotonic() < self._commands_until:
+                if self._lacks_frames(node):
                     return None
-                channel = self._open(node, RPC_COMMAND if is_on_host else RPC_SUBSYSTEM, None)
+                channel = self._open(node, self._rpc_command(node), None)
                 idle = math.inf if lane in (CALLS, RENEWALS) else WATCHES_IDLE_SECONDS
                 try:
                     link = Link(channel, SOCKET_IDLE_SECONDS if self._is_local else idle)

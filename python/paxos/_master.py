@@ -17,9 +17,9 @@ import tempfile
 import time
 from typing import NamedTuple, Sequence
 
-from ._channel import ERROR_BYTES, READ_BYTES, SEND_FLAGS, Channel, SshChannel, socket_pair
+from ._channel import (ERROR_BYTES, READ_BYTES, SEND_FLAGS, Channel, SshChannel, input_file,
+                       socket_pair)
 from ._errors import LocalError
-from ._frames import RPC_SUBSYSTEM
 from ._link import Link
 from ._process import FORK_LOCK, ProcessBound
 from ._waiting import Waiting
@@ -27,6 +27,8 @@ from ._waiting import Waiting
 # A node allows 32 sessions at once, and 10,000 in total. It may still count closed sessions when it
 # receives new ones, so the client uses less than half.
 SESSIONS_MAX, SESSIONS_TOTAL_MAX = 15, 9000
+# The sshd of a host allows 10 sessions by default, and the connection's own channel is one.
+HOST_SESSIONS_MAX = 4
 MASTER_IDLE_SECONDS = 60
 
 # ssh expands some characters in a path, and adds a suffix that must still fit a socket address.
@@ -86,7 +88,8 @@ class MasterChannel(SshChannel):
     has finished. From then on, the socket can be reached only through a file descriptor.
     """
 
-    def __init__(self, node: str, options: list[str], folder: str | None) -> None:
+    def __init__(self, node: str, options: list[str], folder: str | None, command: bytes,
+                 behind_sshd: bool) -> None:
         self._control: int | None = None
         self._private = PrivateDirectory()
         path = self._socket_path = f"{self._private.path}/s"
@@ -94,8 +97,7 @@ class MasterChannel(SshChannel):
             if not PLAIN_FOLDER.fullmatch(self._private.path):
                 raise LocalError(f"ssh cannot create the socket {path}", "change TMPDIR")
             sharing = ["-o", "ControlMaster=yes", "-o", "ControlPersist=no", "-S", path]
-            super().__init__(node, ["-s", *sharing, *options], folder, RPC_SUBSYSTEM, None, [],
-                             False)
+            super().__init__(node, [*sharing, *options], folder, command, None, [], behind_sshd)
         except BaseException:
             self._private.remove()
             raise
@@ -137,24 +139,26 @@ class Master(Link):
 
     channel: MasterChannel
 
-    def __init__(self, channel: MasterChannel, credentials: object) -> None:
+    def __init__(self, channel: MasterChannel, credentials: object, is_on_host: bool) -> None:
         # Identifies the versions of the files with which the connection has logged in.
         self.credentials = credentials
         self.has_refused = False
+        self._is_on_host = is_on_host
         self._sessions: set[object] = set()
         self._opened = 0
         super().__init__(channel, MASTER_IDLE_SECONDS)
 
-    def session(self, command: bytes, connect_seconds: float) -> Channel | None:
-        """Starts a command without input. Returns None if it needs a connection of its own."""
-        if not (self.is_open and self.is_usable) or len(self._sessions) >= SESSIONS_MAX:
+    def session(self, command: bytes, stdin: bytes, connect_seconds: float) -> Channel | None:
+        """Starts a command. Returns None if it needs a connection of its own."""
+        sessions_max = HOST_SESSIONS_MAX if self._is_on_host else SESSIONS_MAX
+        if not (self.is_open and self.is_usable) or len(self._sessions) >= sessions_max:
             return None
         self._sessions.add(ticket := object())
         self._opened += 1
         if self._opened >= SESSIONS_TOTAL_MAX:
             self.is_usable = False
         try:
-            return SessionChannel(self, ticket, command, connect_seconds)
+            return SessionChannel(self, ticket, command, stdin, connect_seconds)
         except BaseException as error:
             self.is_usable = False
             self.release(ticket)
@@ -180,7 +184,7 @@ class SessionChannel(Channel):
     The node gets `connect_seconds` to open the session, as it would to accept a new connection.
     """
 
-    def __init__(self, master: Master, ticket: object, command: bytes,
+    def __init__(self, master: Master, ticket: object, command: bytes, stdin: bytes,
                  connect_seconds: float) -> None:
         super().__init__(master.node)
         self._master, self._ticket = master, ticket
@@ -188,12 +192,12 @@ class SessionChannel(Channel):
         with FORK_LOCK, contextlib.ExitStack() as theirs, contextlib.ExitStack() as ours:
             self.stream, output = socket_pair(ours, theirs)
             self._stderr, stderr = socket_pair(ours, theirs)
-            no_input = os.open(os.devnull, os.O_RDONLY)
-            theirs.callback(os.close, no_input)
+            given = input_file(stdin)
+            theirs.callback(given.close)
             self._control = master.channel.connect()
             ours.callback(self._control.close)
             self._control.sendall(session_request(command), SEND_FLAGS)
-            for descriptor in no_input, output.fileno(), stderr.fileno():
+            for descriptor in given.fileno(), output.fileno(), stderr.fileno():
                 rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, struct.pack("i", descriptor)
                 self._control.sendmsg([b"\0"], [rights], SEND_FLAGS)
             self._bind()

@@ -47,6 +47,10 @@ RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 # A larger request exceeds the node's limits. As a frame, it might make the node close the link.
 REQUEST_BYTES_MAX = 2 << 20
 
+# ssh reads a file of this size with one system call.
+SINGLE_READ_BYTES = 8192
+EXPORT_START = b'{"export":"begin"'
+
 # A stream pauses this long before it tries the next node. After each round through all nodes it
 # pauses twice as long as after the previous round, up to the maximum.
 RECONNECT_SECONDS, RECONNECT_SECONDS_MAX = 0.2, 3
@@ -60,8 +64,11 @@ def open_command(client: BaseClient, node: str, request: Request, timeout: float
                  stdin: bytes = b"") -> Channel:
     """Starts a request as a standalone command. Recipes may share an ssh connection."""
     command, data = request.command(timeout)
-    # On a shared connection, a node could mistake interrupted input for complete input.
-    may_share = not (request.frame or request.data or stdin) and len(command) <= OPERAND_BYTES_MAX
+    # On a shared connection, a node could mistake interrupted input for complete input. That cannot
+    # happen to input that ssh reads at once, or to an export, which marks its own end.
+    is_input_safe = len(stdin) <= SINGLE_READ_BYTES or stdin.startswith(EXPORT_START)
+    is_recipe = not (request.frame or request.data)
+    may_share = is_recipe and is_input_safe and len(command) <= OPERAND_BYTES_MAX
     return client._open(node, command, stdin or data, may_share)
 
 

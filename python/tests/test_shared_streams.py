@@ -7,6 +7,7 @@ import importlib.util
 import os
 import signal
 import socket
+import subprocess
 import sys
 import tempfile
 import time
@@ -17,6 +18,7 @@ import pytest
 from harness import PATIENCE, Cluster, next_line, running, ssh_children, until
 
 from paxos import Client, Entry, NoQuorum, Watch, _cluster, _master, aio
+from paxos._channel import SshChannel
 from paxos._cluster import BaseClient
 from paxos._master import Master, SessionChannel
 from paxos._messages import Request
@@ -69,6 +71,46 @@ def test_streams_do_not_log_in(cluster: Cluster, client: Client, key: str,
         assert [change.revision for change in client.history(key).changes] == [revision]
         assert client.status() and not client.lock_info(f"{key}-lock").holders
         assert client.export(key).decode() == cluster.paxos("export", key)
+
+
+@pytest.mark.parametrize("route", ["node", "host", "bastion"])
+def test_recipes_do_not_log_in_on_any_route(cluster: Cluster, tmp_path: Path, key: str, route: str,
+                                            monkeypatch: pytest.MonkeyPatch) -> None:
+    config = cluster.config if route == "node" else config_with_sshd(cluster, tmp_path, route)
+    with Client(config, PATIENCE) as client, ThreadPoolExecutor() as pool:
+        client.put(key, "x" * 100_000)
+        holder = client.lock(f"lock/{key}", ttl=60)
+        share(client)
+        monkeypatch.setattr(_cluster, "SshChannel", lambda *args: pytest.fail(f"logs in: {args}")
+                            if b"rpc" not in args[3] else SshChannel(*args))
+        for _ in range(20):
+            assert client.import_lines(client.export(key)) == 1
+            assert client.import_lines(f'{{"key":"small/{key}","value":"v"}}\n'.encode()) == 1
+        assert len(client.history(key).changes) == 21
+        waiter = pool.submit(client.lock, f"lock/{key}")
+        until(lambda: client.count(f"lock/{key}") == 2)
+        holder.release()
+        waiter.result(PATIENCE).release()
+
+
+def config_with_sshd(cluster: Cluster, folder: Path, route: str) -> Path:
+    """Returns an ssh_config that runs `paxos` at an sshd, or jumps through it to the nodes."""
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
+    (folder / "paxos").symlink_to(cluster.programs.paxos)
+    variables = f"PATH={folder} PAXOS_SOCKET={next(cluster.folder.rglob('n1/paxos.sock'))}"
+    (folder / "sshd_config").write_text(
+        f"HostKey {folder}/key\nAuthorizedKeysFile {folder}/key.pub\nStrictModes no\n"
+        f'ForceCommand {variables} /bin/sh -c "$SSH_ORIGINAL_COMMAND"\n')
+    sshd = f"/usr/sbin/sshd -f {folder}/sshd_config"
+    if subprocess.run(f"{sshd} -t", shell=True).returncode:
+        pytest.skip("sshd cannot run here")
+    (folder / "known_hosts").write_text("host1 " + (folder / "key.pub").read_text())
+    (folder / "host").write_text(
+        f"Host host1\nProxyCommand {sshd} -i\nIdentityFile {folder}/key\n"
+        f"UserKnownHostsFile {folder}/known_hosts\n")
+    (folder / "bastion").write_text(
+        f"ProxyCommand ssh -F {folder}/host -W %h:%p host1\n" + Path(cluster.config).read_text())
+    return folder / route
 
 
 def test_unread_watches_delay_nothing(client: Client, key: str) -> None:

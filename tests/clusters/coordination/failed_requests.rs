@@ -58,7 +58,7 @@ fn kind(recipe: &Recipe) -> Option<usize> {
         Recipe::Export { .. } => 10,
         // These run until they are stopped, and retry their requests.
         Recipe::Keep(_) | Recipe::Follow(_) | Recipe::Register(_) => return None,
-        // The tests in `etcd/migration` make these fail.
+        // `etcd/migration/failed_requests.rs` makes these fail.
         Recipe::FromEtcd(_) | Recipe::ToEtcd(_) => return None,
     })
 }

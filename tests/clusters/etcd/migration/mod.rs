@@ -3,5 +3,6 @@
 
 mod await_import;
 mod export;
+mod failed_requests;
 mod fixture;
 mod import;

@@ -394,6 +394,7 @@ class Generator:
         else:
             yield self.step(operator, "restore")
         yield self.step(operator, "check backup")
+        yield self.step(JOB, "copy", operator)
 
     def second_cluster(self) -> Iterator[Step]:
         yield self.step(self.random.choice(OPERATORS), "second cluster")
@@ -408,7 +409,11 @@ def draw(seed: int) -> Sequence:
     # B usually takes a copy of the keys directory. Otherwise the two operators share one.
     if generator.chance(0.85):
         steps.append(Step(generator.command(OPERATORS[1], "copy")))
+    # The third copy belongs to the nightly job. It runs between episodes, and after the last one.
+    steps.append(generator.step(JOB, "copy", OPERATORS[0]))
     while generator.cost < BUDGET:
         episode = getattr(generator, generator.weighted(generator.episodes))
         steps.extend(episode())
+        if generator.cost >= BUDGET or generator.chance(0.3):
+            steps.append(Step(Command(JOB, "renew", (ALL_NAMES,), generator.latest)))
     return Sequence(generator.layout, steps, generator.latest, generator.supplies_cas)

@@ -63,7 +63,8 @@ inside() {
 
 install_tools() {
     local missing=() pair
-    for pair in ip:iproute2 nft:nftables openssl:openssl pgrep:procps gcc:gcc strip:binutils; do
+    for pair in ip:iproute2 nft:nftables openssl:openssl pgrep:procps gcc:gcc strip:binutils \
+        jq:jq; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
     if ((${#missing[@]})); then
@@ -288,6 +289,8 @@ disable_apparmor = true
 bin_dir = "$tools/debian/usr/lib/cni"
 conf_dir = "$own/cni"
 END
+    if [ -e "$own/has-booted" ]; then give_pods_new_boot_id "$own"; fi
+    touch "$own/has-booted"
     cat >"$own/kubelet.yaml" <<END
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -316,6 +319,20 @@ END
         --cluster-cidr 10.244.0.0/16 --oom-score-adj 0 --conntrack-max-per-core 0 \
         --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
     while :; do sleep 3600 & wait $!; done
+}
+
+# give_pods_new_boot_id NODE_FOLDER: all nodes share one kernel, whose boot ID never changes. To
+# imitate a reboot, a hook mounts a new ID into the /proc of each container on this node.
+give_pods_new_boot_id() {
+    local hook="mount --bind $1/boot_id proc/sys/kernel/random/boot_id"
+    cat /proc/sys/kernel/random/uuid >"$1/boot_id"
+    ctr oci spec | jq --arg hook "$hook" 'del(.process.rlimits) | .hooks.createContainer =
+        [{path: "/bin/sh", args: ["sh", "-c", $hook], env: ["PATH=/usr/bin:/bin"]}]' >"$1/spec.json"
+    cat >>"$1/containerd.toml" <<END
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+base_runtime_spec = "$1/spec.json"
+END
 }
 
 # Prints the manifests of the volumes. Their type is "local", so the kubelet applies fsGroup. All

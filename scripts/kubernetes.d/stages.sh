@@ -191,6 +191,48 @@ power() {
 }
 stage_power() { under_load power; }
 
+# paxos-0 and paxos-1 acknowledge a write while paxos-2 is stopped. Then their machines lose power,
+# and paxos-1 boots with a snapshot of its volume that lacks the write. paxos-1 and paxos-2 are a
+# majority, but must wait for paxos-0.
+stage_restored_volume() {
+    local log first second pod
+    log=$(k get pvc data-paxos-1 --output 'jsonpath={.spec.volumeName}')
+    log=$KUBERNETES_DIR/cluster/volumes/$log/log
+    k exec paxos-0 -- paxos put restored old
+    k scale statefulset/paxos --replicas 1
+    k wait --for delete --timeout 1m pod/paxos-1 pod/paxos-2
+    rm -rf "$WORK/snapshot"
+    cp -a "$log" "$WORK/snapshot"
+    k scale statefulset/paxos --replicas 2
+    until_true "two pods acknowledge a write" k exec paxos-0 -- paxos put restored acknowledged
+
+    first=$(machine_of --field-selector metadata.name=paxos-0)
+    second=$(machine_of --field-selector metadata.name=paxos-1)
+    "$CLUSTER" node "$KUBERNETES_DIR" stop "$first"
+    "$CLUSTER" node "$KUBERNETES_DIR" stop "$second"
+    # Overwriting the files keeps their birth times, as the restore of a disk does.
+    cp -a "$WORK/snapshot/." "$log"
+    k scale statefulset/paxos --replicas 3
+    until_true "paxos-2 runs" k exec paxos-2 -- paxos version
+    "$CLUSTER" node "$KUBERNETES_DIR" start "$second"
+    until_true "paxos-1 reaches paxos-2" reaches_two_acceptors paxos-1
+    refused "host has booted" k exec paxos-1 -- paxos status
+    refused no_quorum k exec paxos-1 -- paxos get restored --timeout 3s
+
+    "$CLUSTER" node "$KUBERNETES_DIR" start "$first"
+    check_voters 3
+    for pod in paxos-0 paxos-1 paxos-2; do
+        [ "$(k exec $pod -- paxos get restored)" = acknowledged ] ||
+            fail "$pod has lost the acknowledged write"
+    done
+    k rollout status --timeout 4m deployment/application
+}
+
+reaches_two_acceptors() {
+    { k exec "$1" -- paxos status --output json || true; } |
+        jq --exit-status '[.members[] | select(.state == "up")] | length == 2' | grep -q true
+}
+
 # Deletes all pods at once. The outage ends when the second new pod writes its first log line.
 all_pods() {
     local pod

@@ -179,7 +179,7 @@ fn a_slow_kubectl_and_a_key_made_readable_by_fs_group_are_tolerated() {
     // This file delays each `kubectl exec` by two seconds.
     fs::write(pods.cluster.path("bin/slow"), "2").unwrap();
     let output = pods.ctl(&["deploy", "--yes"]).expect(0).output();
-    assert!(output.contains("raise the cluster version"), "{output}");
+    assert!(output.contains("enable the features of this release"), "{output}");
     fs::remove_file(pods.cluster.path("bin/slow")).unwrap();
 
     // With `fsGroup`, the kubelet gives the group access to every file in the volume. The node must

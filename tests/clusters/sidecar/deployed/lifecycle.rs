@@ -54,7 +54,11 @@ fn a_sidecar_follows_the_inventory() {
         format!("  hosts:\n    node2: {{paxos_id: 2, paxos_port: {}}}\n", free_port());
     cluster.edit_inventory(|text| text.replacen("  hosts:\n", &second_node, 1));
     assert!(
-        cluster.deploy().expect(0).stdout().contains("sidecar app: certify its key for write\n")
+        cluster
+            .deploy()
+            .expect(0)
+            .stdout()
+            .contains("sidecar app: issue its certificate with the permissions write\n")
     );
     paxos_via(&cluster, "app", "put /other v").expect(0);
     let ssh_config =

@@ -129,7 +129,10 @@ impl Advise for KeysError {
                 "keys list --all",
                 "keys renew --person {name} --recertify"
             ),
-            Self::Forged(name) => &ctl_hint!("first revoke it: {}", "keys revoke person:{name}"),
+            Self::Forged(name) => &ctl_hint!(
+                "the CA's key may be stolen; revoke the name with {}, and then issue it again",
+                "keys revoke person:{name}"
+            ),
             Self::Ambiguous(_) => "specify the serial number or the key file instead",
             Self::RevokedCa { role, .. } => &ctl_hint!("replace it: {}", "keys rotate --ca {role}"),
             Self::Locked { next, .. } | Self::RevokedKey { next, .. } => &decode(next),

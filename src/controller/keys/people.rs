@@ -309,7 +309,12 @@ impl Issuer {
         self.must_not_be_revoked(name, &subject, "certify another key")?;
         let previous = self.keys.newest_certificate(name)?;
         let previous = previous.filter(|it| bundle.revokes_holder(it).is_none());
-        let order = Order::chosen(now, previous.as_ref());
+        let order = match Order::chosen(now, previous.as_ref()) {
+            // Each copy uses its own certificate of the operator, and needs that to recover from a
+            // theft. A forged one must therefore not block it.
+            None if name == OPERATOR => Order::chosen(now, None),
+            order => order,
+        };
         let order = order.ok_or_else(|| KeysError::Forged(name.clone()))?;
         let validity = Validity::starting(now, lifetime);
         let signed = self.sign_person(bundle, grant, &subject, validity, order)?;

@@ -276,7 +276,7 @@ impl Record {
 
     /// Returns the lines that the hosts must have. They need no certificate of a replaced CA, which
     /// no copy would accept from them. They need an expired certificate of a revoked name only if
-    /// it prevents the installation of a sidecar.
+    /// it belongs to a sidecar that was revoked but not removed.
     pub(crate) fn lines_for_hosts(mut self, bundle: &Bundle, now: SystemTime) -> Vec<String> {
         self.prune(bundle, now);
         let is_installed_sidecar = |subject: &Subject| {

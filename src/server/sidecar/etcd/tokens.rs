@@ -155,11 +155,19 @@ impl TokenIssuer {
         {
             return Ok(version >= needed);
         }
-        let status = etcd.cluster.query(&etcd.tenant, Verb::Status, TIMEOUT).await?.json;
-        let statuses = storing_nodes(&etcd.cluster, &status).await;
-        let version = statuses.iter().filter_map(|it| it["cluster_version"].as_u64()).max();
-        let version = version.ok_or(Status::NO_LEADER)?;
+        // In an outage, use the last known version. A client may log in to resume a watch.
+        let timeout = if known.is_some() { VERSION_CACHED_FOR } else { TIMEOUT };
+        let reported = tokio::time::timeout(timeout, cluster_version(etcd)).await;
+        let version = reported.ok().flatten().or(known.map(|(version, _)| version));
+        let version = version.ok_or(Status::TIMED_OUT)?;
         *known = Some((version, Instant::now()));
         Ok(version >= needed)
     }
+}
+
+/// Returns the highest cluster version that a node reports.
+async fn cluster_version(etcd: &Etcd) -> Option<u64> {
+    let status = etcd.cluster.query(&etcd.tenant, Verb::Status, TIMEOUT).await.ok()?.json;
+    let statuses = storing_nodes(&etcd.cluster, &status).await;
+    statuses.iter().filter_map(|it| it["cluster_version"].as_u64()).max()
 }

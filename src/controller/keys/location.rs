@@ -4,8 +4,8 @@
 //! *above*, in `DIR/../keys/CLUSTER`. Every command looks in both places. A new cluster gets its
 //! keys above, which suits the usual layout `PROJECT/inventory/FILE`, except in these cases:
 //!
-//! * The inventory is a file in the current directory, and that is not called `inventory`. `DIR` is
-//!   then the user's project.
+//! * The inventory is a file in the current directory, which is then the user's project. That does
+//!   not apply to the folders of inventories: `inventory`, `inventory/NAME` and `inventories/NAME`.
 //! * `DIR` is the home directory.
 //! * `DIR` is directly under `/`, and `/keys` does not exist.
 //! * `DIR` is writable, but the keys cannot be created above.
@@ -81,7 +81,11 @@ impl Places {
         if above.try_exists().unwrap_or(may_be_above) {
             return Ok(above);
         }
-        let is_project = self.is_file_here && !folder.ends_with("inventory");
+        let is_environment =
+            |parent: &Path| parent.ends_with("inventory") || parent.ends_with("inventories");
+        let is_for_inventories =
+            folder.ends_with("inventory") || folder.parent().is_some_and(is_environment);
+        let is_project = self.is_file_here && !is_for_inventories;
         let can_create = above.ancestors().find(|path| path.exists()).is_some_and(&is_writable);
         let prefers_inside = is_writable(folder) && (is_project || !can_create);
         Ok(if may_be_above && !prefers_inside { above } else { inside })
@@ -119,6 +123,7 @@ mod tests {
         for (name, is_file_here, expected) in [
             ("inventory", false, "keys/c"),
             ("inventory", true, "keys/c"),
+            ("inventories/prod", true, "inventories/keys/c"),
             ("project", false, "keys/c"),
             ("project", true, "project/keys/c"),
             ("home", false, "home/keys/c"),

@@ -104,7 +104,7 @@ impl Console for Terminal {
     }
 
     fn reads_file(&self) -> bool {
-        stdin::is_file()
+        stdin::is_named_file()
     }
 
     fn print(&self, bytes: Bytes) -> BoxFuture<'_, bool> {

@@ -27,6 +27,11 @@ pub(super) fn is_file() -> bool {
     fstat(stdin()).is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode).is_file())
 }
 
+/// Like [`is_file`], but false for the temporary file in which a shell passes `<<< "$(COMMAND)"`.
+pub(super) fn is_named_file() -> bool {
+    is_file() && fstat(stdin()).is_ok_and(|stat| stat.st_nlink > 0)
+}
+
 /// Reads the input byte for byte.
 pub(crate) fn bytes() -> Chunks {
     read_chunks(false)

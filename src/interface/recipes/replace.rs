@@ -15,8 +15,8 @@ use crate::command::show::fields::Fields;
 use crate::command::words::join_for_hint;
 use crate::command::words::recipe::PrunePlan;
 use crate::wire::client_request::{
-    Compare, KeyRange, LARGE_VALUE_BYTES_MAX, LeaseId, Op, Relation, TXN_OPERATIONS_MAX, Target,
-    Txn,
+    Compare, Detail, KeyRange, LARGE_VALUE_BYTES_MAX, LeaseId, Op, OpResult, RangeRead, Relation,
+    TXN_OPERATIONS_MAX, Target, Txn,
 };
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
@@ -135,7 +135,11 @@ pub(super) async fn run(
         let unchanged_since = is_strict.then_some(comparison.revision);
         let total = tally.keys() as usize + comparison.differences.len();
         let written = write(cluster, &plan.prefix, parts, unchanged_since, &mut tally).await;
-        if written.map_err(|failure| with_progress(failure, tally.keys(), total))? {
+        let is_done = match written {
+            Ok(true) if is_strict => has_expected_keys(cluster, plan, &comparison, &tally).await,
+            other => other,
+        };
+        if is_done.map_err(|failure| with_progress(failure, tally.keys(), total))? {
             return Ok(shown(plan, &comparison, &tally));
         }
     }
@@ -143,12 +147,43 @@ pub(super) async fn run(
     Err(Failure::new(Code::ConditionFailed, message, "stop those clients, or use another prefix"))
 }
 
+/// Returns whether the prefix had the expected number of keys after the last transaction. That
+/// transaction's condition cannot detect that another client has deleted an unchanged key.
+async fn has_expected_keys(
+    cluster: &dyn KvClient,
+    plan: &PrunePlan,
+    comparison: &Comparison,
+    tally: &Tally,
+) -> Result<bool, Failure> {
+    let mut expected = comparison.keys;
+    for difference in &comparison.differences {
+        match difference {
+            Difference::Add(..) => expected += 1,
+            Difference::Change(..) => {}
+            Difference::Delete(_) => expected -= 1,
+        }
+    }
+    let read = RangeRead::new(KeyRange::Prefix(plan.prefix.clone())).with_detail(Detail::Count);
+    let read = RangeRead { revision: tally.revision, ..read };
+    match txn(cluster, Txn::of(vec![Op::Get(read)])).await {
+        Ok(result) => Ok(matches!(
+            result.results.as_deref(),
+            Some([OpResult::Get(found)]) if found.count == expected
+        )),
+        Err(failure) if failure.code == Code::Compacted => Ok(false),
+        Err(failure) => Err(failure),
+    }
+}
+
 /// Refuses input with which the command could delete keys by accident.
 fn check_input(import: &Import, prefix: &Bytes, console: &dyn Console) -> Result<(), Failure> {
+    const END: &str = r#"{"export":"end"}"#;
     if !import.has_end && !console.reads_file() {
         return Err(Failure::usage(
-            "nothing was written: the input lacks its last line, so it may have been cut off",
-            r#"end the input with the line {"export":"end"}"#,
+            format!(
+                "nothing was written: the input does not end with {END}, so it may have been cut off"
+            ),
+            "have the program that writes the input print that line only if it succeeds, or read from a file",
         ));
     }
     if let Some(key) = import.keys.keys().chain(&import.skipped).find(|it| !it.starts_with(prefix))
@@ -254,6 +289,10 @@ async fn write(
     };
     let mut is_complete = true;
     for part in parts {
+        // Delete nothing while keys of the input are missing.
+        if !is_complete && matches!(part.last(), Some(Difference::Delete(_))) {
+            break;
+        }
         let compares = match unchanged_since {
             Some(revision) => vec![Compare {
                 keys: KeyRange::Prefix(prefix.clone()),
@@ -297,15 +336,15 @@ fn shown(plan: &PrunePlan, comparison: &Comparison, tally: &Tally) -> CommandRes
 
     text += &match (transactions, plan.is_dry) {
         (0, _) => "nothing to do".to_owned(),
-        (_, true) => format!("would add {added}, change {changed} and delete {deleted}"),
-        (_, false) => format!("added {added}, changed {changed} and deleted {deleted}"),
+        (_, true) => format!("would add {added}, change {changed} and delete {deleted} keys"),
+        (_, false) => format!("added {added}, changed {changed} and deleted {deleted} keys"),
     };
     if transactions > 1 {
         text += &format!(", in {transactions} transactions (not atomic)");
     }
     text.extend(revision.map(|revision| format!(", revision {revision}")));
     if comparison.leased > 0 {
-        text += &format!("; left out {} with a lease", comparison.leased);
+        text += &format!("; skipped {} with a lease", comparison.leased);
     }
     CommandResult::Short(fields, text)
 }

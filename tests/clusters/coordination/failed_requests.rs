@@ -74,6 +74,8 @@ enum Fault {
     LostResponse,
     /// The user presses Ctrl-C after the request was applied, and before its response arrives.
     Interrupt,
+    /// Just before the request, another client deletes the key `k/000`.
+    Deletion,
 }
 
 const FAULTS: [Fault; 6] = [
@@ -100,7 +102,7 @@ impl KvClient for Run<'_> {
         Box::pin(async move {
             let number = self.sent.fetch_add(1, Relaxed);
             let writes = request.properties().writes();
-            let sending = KvClient::send(self.client, request, WAIT_TIMEOUT);
+            let sending = async { KvClient::send(self.client, request, WAIT_TIMEOUT).await };
             let refused = |code| match writes {
                 true => Failure::new(code, "refused; nothing was written", "nothing was changed"),
                 false => Failure::new(code, "refused", "retry"),
@@ -109,6 +111,10 @@ impl KvClient for Run<'_> {
                 Fault::Outage if number >= self.failing => Err(refused(Code::NoQuorum)),
                 _ if number != self.failing => sending.await,
                 Fault::Refused(code) => Err(refused(code)),
+                Fault::Deletion => {
+                    self.client.delete("k/000").await.unwrap();
+                    sending.await
+                }
                 Fault::Interrupt => {
                     let response = sending.await;
                     self.interrupt.cancel();
@@ -252,6 +258,28 @@ fn a_recipe_that_has_written_never_reports_that_nothing_was_changed() {
         }
         assert!(wrong.is_empty(), "{wrong:#?}");
         assert_eq!(kinds, (0..KINDS).collect());
+    });
+}
+
+/// The other client may be a second import. If each deleted the keys that only the other one has,
+/// the prefix would match neither input.
+#[test]
+fn a_pruning_import_restores_a_key_that_is_deleted_after_its_comparison() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let client = &Client::open(cluster.ssh_config()).unwrap().with_timeout(WAIT_TIMEOUT / 2);
+        let recipe = prepare(client, "import --prune k/").await;
+        let expected = state(client).await;
+        client.put("k/surplus", "").await.unwrap();
+
+        // Request 0 is the comparison, and request 1 deletes the surplus key.
+        let input = Mutex::new(Some(import_lines("old").into()));
+        let (sent, interrupt) = (AtomicUsize::new(0), CancellationToken::new());
+        let run = Run { client, fault: Fault::Deletion, failing: 1, sent, input, interrupt };
+        assert_eq!(command::run(&run, &recipe, Style::Lines(Format::Table), &run).await, Ok(0));
+        assert!(state(client).await == expected, "the prefix differs from the input");
     });
 }
 

@@ -125,6 +125,7 @@ fn input_that_could_delete_keys_by_accident_is_refused() {
         ("paxos export app | paxos import --prune app/", "does not start with"),
         ("cat plain | paxos import --prune app/", "cut off"),
         ("ssh -F ssh_config node1 paxos import --prune app/ < plain", "cut off"),
+        ("cp plain temporary; (rm temporary; paxos import --prune app/) < temporary", "cut off"),
         ("(paxos export app/; cat plain) | paxos import --prune app/", "cut off"),
         ("paxos export app/ | head -n 2 > cut; paxos import --prune app/ < cut", "lacks its end"),
         ("paxos import --prune '' < plain", "--all"),

@@ -11,6 +11,7 @@ use paxos_ssh_interface::recipes::paced::Paced;
 use paxos_ssh_interface::recipes::register::Registrar;
 use paxos_ssh_interface::wire::error::Failure;
 use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -38,7 +39,7 @@ impl Registration {
 
 /// Decides whether a registered service is healthy. By default it runs every two seconds, and one
 /// failure removes the key. A run also fails if it takes longer than five seconds or the interval,
-/// whichever is longer.
+/// whichever is longer, or if it panics.
 pub struct HealthCheck {
     run: Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>,
     schedule: CheckSchedule,
@@ -53,7 +54,7 @@ impl HealthCheck {
         HealthCheck { run: Box::new(move || check().boxed()), schedule: CheckSchedule::default() }
     }
 
-    /// Creates a check from a function that may block. A panic counts as a failure.
+    /// Creates a check from a function that may block.
     pub fn blocking(check: impl Fn() -> bool + Send + Sync + 'static) -> HealthCheck {
         let check = Arc::new(check);
         // A run cannot be cancelled, so the next one waits for it instead of taking another thread.
@@ -87,8 +88,14 @@ impl HealthCheck {
 
     async fn keep(&self, registrar: &mut Registrar, client: &Client) -> ! {
         let check = || {
-            let is_healthy = (self.run)();
-            async { if is_healthy.await { Ok(()) } else { Err("failed".to_owned()) } }.boxed()
+            let running = AssertUnwindSafe(async { (self.run)().await }).catch_unwind();
+            running
+                .map(|result| match result {
+                    Ok(true) => Ok(()),
+                    Ok(false) => Err("failed".to_owned()),
+                    Err(_) => Err("panicked".to_owned()),
+                })
+                .boxed()
         };
         registrar.keep_while_healthy(client, &check, self.schedule).await
     }

@@ -12,6 +12,7 @@ use super::origin::Origin;
 use super::watch::{Pages, WatchCursor};
 use super::{KvClient, is_transient, pause, txn};
 use crate::advice::rounded;
+use crate::command::show::escape::printable;
 use crate::command::words::recipe::CheckSchedule;
 use crate::wire::client_request::{Attach, Compare, KeyRange, Op, Txn};
 use crate::wire::error::{Code, Failure};
@@ -186,9 +187,10 @@ impl Registrar {
         let mut failure = run_check(check, schedule).await.err();
         loop {
             if let Some(why) = failure {
+                let key = printable(&self.key);
                 let text =
-                    format!("the check {why}; the key is unregistered until the check succeeds");
-                cluster.notify(&text).await;
+                    format!("the check {why}; {key} is unregistered until the check succeeds");
+                cluster.warn(&text).await;
                 self.withdraw_or_notify(cluster).await;
                 loop {
                     sleep(schedule.interval).await;
@@ -209,8 +211,9 @@ impl Registrar {
     /// Like [`Registrar::withdraw`], but shows a failure to the user.
     pub async fn withdraw_or_notify(&mut self, cluster: &dyn KvClient) {
         if let Err(Failure { message, .. }) = self.withdraw(cluster).await {
-            let text = format!("cannot remove the key, which will expire after its TTL: {message}");
-            cluster.notify(&text).await;
+            let key = printable(&self.key);
+            let text = format!("cannot remove {key}, which will expire after its TTL: {message}");
+            cluster.warn(&text).await;
         }
     }
 

@@ -341,11 +341,12 @@ impl Values {
     ///
     /// * The user asked for another socket or port, so the sidecar is useful without this one.
     /// * The socket's path was left at its default.
-    /// * The directory of that path does not exist.
+    /// * The directory of that path does not exist, or is not writable.
     fn is_wanted(&self, flag: &str, socket: &Path) -> bool {
         let listeners = ["socket", "api-socket", "api-listen", "etcd-socket", "etcd-listen"];
         let has_another = listeners.iter().any(|it| self.0.contains_key(it) && self.is_on(it));
-        !has_another || self.0.contains_key(flag) || socket.parent().is_some_and(Path::exists)
+        let is_writable = |folder| rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok();
+        !has_another || self.0.contains_key(flag) || socket.parent().is_some_and(is_writable)
     }
 
     /// Returns whether the setting has any value other than `off`.

@@ -47,7 +47,7 @@ RESPONSES_PER_HEDGE, HEDGES_OWED_MAX = 6, 6
 # A larger request exceeds the node's limits. As a frame, it might make the node close the link.
 REQUEST_BYTES_MAX = 2 << 20
 
-# ssh reads a file of this size with one system call.
+# ssh reads a file of at most this size with one system call.
 SINGLE_READ_BYTES = 8192
 EXPORT_START = b'{"export":"begin"'
 

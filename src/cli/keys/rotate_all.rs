@@ -99,8 +99,8 @@ impl KeysCommand<'_> {
 
         let epoch = cluster.existing_keys()?.trust_bundle().epoch;
         let text = format!(
-            "all keys are replaced; trust bundle {epoch}\n{}back up the keys directory, and \
-             replace its other copies\n",
+            "done: all keys are replaced (trust bundle {epoch})\n{}next: back up the keys \
+             directory, and replace its other copies\n",
             self.users_to_let_in(wanted)?
         );
         wanted.finish(cluster)?;

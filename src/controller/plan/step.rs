@@ -262,9 +262,9 @@ impl fmt::Display for Step {
             }
             Action::SendProgram => write!(f, "copy the binary to {nodes}"),
             Action::Merge(epoch) => write!(f, "sign the merged trust bundle {epoch}"),
-            Action::InheritRevocations(_) => {
-                f.write_str("revoke what the original cluster had revoked")
-            }
+            Action::InheritRevocations(_) => f.write_str(
+                "revoke the keys and certificates that the original cluster had revoked",
+            ),
             Action::Certify => write!(f, "issue the certificates of {nodes}"),
             Action::IssueOperator => {
                 f.write_str("issue the certificate of the admin user \"operator\"")
@@ -284,7 +284,10 @@ impl fmt::Display for Step {
             }
             Action::SendAddresses => write!(f, "send the addresses of all nodes to {nodes}"),
             Action::RestartToMove => {
-                write!(f, "{nodes}: restart at the new address now, if the next steps need that")
+                write!(
+                    f,
+                    "{nodes}: restart early at the new address, unless the cluster can do without it"
+                )
             }
             Action::Start => write!(f, "{nodes}: start"),
             Action::Reload => write!(f, "{nodes}: reload keys and certificates"),

@@ -94,7 +94,7 @@ impl BatchCheck {
         self.unchecked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes the result of a request for which [`needs_check`] is true.
+    /// Records the result of a request for which [`needs_check`] is true.
     pub fn add(&self, result: &CommandResult) {
         let unchecked = &mut *self.lock();
         puts_in(result, |key, revision| {
@@ -109,7 +109,7 @@ impl BatchCheck {
         });
     }
 
-    /// Notes that no further result will be added.
+    /// Records that no further result will be added.
     pub fn end(&self) {
         self.lock().has_ended = true;
         self.changed.notify_one();

@@ -55,7 +55,7 @@ fn a_node_reports_that_it_is_ready_and_that_it_is_stopping() {
 
     let ready = next_notification(&socket);
     assert!(ready.starts_with("READY=1\nSTATUS=n1 "), "{ready}");
-    assert!(ready.contains("listens on [127.0.0.1:"), "{ready}");
+    assert!(ready.contains("listens on 127.0.0.1:"), "{ready}");
     let pid_file = fs::read_to_string(directory.join("paxos.pid")).unwrap();
     assert_eq!(pid_file.trim(), node.0.id().to_string(), "the node is another process");
     let mut status = paxos_command();

@@ -151,10 +151,10 @@ fn a_snapshot_of_another_cluster_or_an_unknown_version_is_rejected() {
     node.take(snapshot.clone());
     let load = |node: &SnapshotNode| node.snapshots.load_newest(Slot(u64::MAX)).unwrap_err();
     assert!(matches!(load(&node), SnapshotError::Foreign { .. }));
-    (snapshot.head.cluster, snapshot.head.cluster_version) = (CLUSTER, 9);
+    (snapshot.head.cluster, snapshot.head.cluster_version) = (CLUSTER, 10);
     node.take(snapshot);
     let error = load(&node);
-    assert!(matches!(error, SnapshotError::ClusterVersion { found: 9, .. }), "{error}");
+    assert!(matches!(error, SnapshotError::ClusterVersion { found: 10, .. }), "{error}");
 }
 
 /// A disk that is full, or whose syncs fail.

@@ -9,7 +9,8 @@ use super::Etcd;
 use super::login_limit::LoginRateLimiter;
 use super::server::Connection;
 use super::tcp_port::TcpPort;
-use super::tokens::{Login, Password, TokenIssuer, unsalted_token};
+use super::tokens::{Password, TokenIssuer, unsalted_token};
+use super::users::Login;
 use super::users::Users;
 use crate::api::http::Listener;
 use crate::api::socket::Socket;
@@ -191,7 +192,7 @@ pub(super) async fn authenticate(
         at.client_info.log_refusal(tenant, &format!("\"{}\" {why}", printable(name.as_bytes())));
         return Err(Status::WRONG_PASSWORD);
     };
-    let token = Box::pin(auth.tokens.issue(&at.listener.etcd, &login.password)).await?;
+    let token = Box::pin(auth.tokens.issue(&at.listener.etcd.cluster, &login.password)).await?;
     at.client_info.login.store(Some(Arc::new(token.clone().into_bytes())));
     Ok(AuthenticateResponse { header: at.listener.etcd.header(), token })
 }
@@ -248,7 +249,7 @@ impl Token {
     /// Returns `None` if the login token `given` is invalid.
     async fn with_login(&self, given: &[u8]) -> Result<Option<Login>, Status> {
         let login = self.current().await?;
-        let is_valid = login.password.has_token(&login.etcd, given).await?;
+        let is_valid = login.password.has_token(&login.etcd.cluster, given).await?;
         Ok(is_valid.then_some(login))
     }
 

@@ -11,8 +11,9 @@
 //! refused.
 
 use super::series::storing_nodes;
-use super::{Etcd, TIMEOUT};
 use crate::etcd::status::Status;
+use crate::sidecar::cluster::Cluster;
+use crate::tenants::Tenant;
 use aws_lc_rs::pbkdf2::{self, PBKDF2_HMAC_SHA256};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
@@ -23,13 +24,16 @@ use paxos_ssh_interface::wire::client_request::{Request, Txn};
 use paxos_ssh_interface::wire::rpc::ClusterId;
 use sha2::{Digest, Sha256};
 use std::num::NonZeroU32;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 /// The iterations of PBKDF2 that OWASP recommends for HMAC-SHA-256.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).expect("the number is not zero");
+
+/// How long a login waits for the cluster's ID or version.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a cluster version below `SALTED_TOKENS_VERSION` is cached.
 const VERSION_CACHED_FOR: Duration = Duration::from_secs(1);
@@ -50,14 +54,6 @@ pub(super) fn unsalted_token(user: Option<&str>, password: &[u8]) -> String {
 
 fn unsalted_token_of_user(name: &str, identity: &str, password: &[u8]) -> String {
     format!("{}.{}", hex::encode(name), digest(&[identity.as_bytes(), b"\0", password]))
-}
-
-/// What a valid login token stands for.
-#[derive(Clone)]
-pub(super) struct Login {
-    /// The API handle that runs calls with the user's permissions.
-    pub(super) etcd: Arc<Etcd>,
-    pub(super) password: Arc<Password>,
 }
 
 /// A password, and the tokens that stand for it.
@@ -92,21 +88,22 @@ impl Password {
     }
 
     /// Returns whether `given` is a token for this password.
-    pub(super) async fn has_token(&self, etcd: &Etcd, given: &[u8]) -> Result<bool, Status> {
+    pub(super) async fn has_token(&self, cluster: &Cluster, given: &[u8]) -> Result<bool, Status> {
         let is_given = |token: &String| bool::from(token.as_bytes().ct_eq(given));
         if given.starts_with(self.prefix.as_bytes()) {
-            return Ok(is_given(&self.salted_token(etcd).await?));
+            return Ok(is_given(&self.salted_token(cluster).await?));
         }
         Ok(self.unsalted.iter().any(is_given))
     }
 
-    async fn salted_token(&self, etcd: &Etcd) -> Result<String, Status> {
+    async fn salted_token(&self, cluster: &Cluster) -> Result<String, Status> {
         // A sidecar learns the ID when it first reaches a node, even if the request fails.
-        if etcd.cluster.id().is_none() {
-            let _may_fail = Box::pin(etcd.send(Request::txn(Txn::default()))).await;
+        if cluster.id().is_none() {
+            let mut read = Request::txn(Txn::default()).into();
+            let _may_fail = Box::pin(cluster.send(None, &mut read, TIMEOUT)).await;
         }
         // etcd's Go client resumes a stream after this error, but not after `NO_LEADER`.
-        let cluster = etcd.cluster.id().ok_or(Status::TIMED_OUT)?;
+        let cluster = cluster.id().ok_or(Status::TIMED_OUT)?;
         let token = {
             let mut salted = self.salted.lock().unwrap_or_else(PoisonError::into_inner);
             salted.take_if(|(known, _)| *known != cluster);
@@ -138,16 +135,20 @@ pub(super) struct TokenIssuer {
 
 impl TokenIssuer {
     /// Returns the token for a client that has proved that it knows `password`.
-    pub(super) async fn issue(&self, etcd: &Etcd, password: &Password) -> Result<String, Status> {
-        let is_salted = tokio::time::timeout(TIMEOUT, self.issues_salted_tokens(etcd)).await;
+    pub(super) async fn issue(
+        &self,
+        cluster: &Cluster,
+        password: &Password,
+    ) -> Result<String, Status> {
+        let is_salted = tokio::time::timeout(TIMEOUT, self.issues_salted_tokens(cluster)).await;
         if is_salted.map_err(|_| Status::TIMED_OUT)?? {
-            password.salted_token(etcd).await
+            password.salted_token(cluster).await
         } else {
             Ok(password.unsalted[0].clone())
         }
     }
 
-    async fn issues_salted_tokens(&self, etcd: &Etcd) -> Result<bool, Status> {
+    async fn issues_salted_tokens(&self, cluster: &Cluster) -> Result<bool, Status> {
         let needed = u64::from(SALTED_TOKENS_VERSION);
         let mut known = self.version.lock().await;
         if let Some((version, at)) = *known
@@ -157,7 +158,7 @@ impl TokenIssuer {
         }
         // In an outage, use the last known version. A client may log in to resume a watch.
         let timeout = if known.is_some() { VERSION_CACHED_FOR } else { TIMEOUT };
-        let reported = tokio::time::timeout(timeout, cluster_version(etcd)).await;
+        let reported = tokio::time::timeout(timeout, cluster_version(cluster)).await;
         let version = reported.ok().flatten().or(known.map(|(version, _)| version));
         let version = version.ok_or(Status::TIMED_OUT)?;
         *known = Some((version, Instant::now()));
@@ -166,8 +167,8 @@ impl TokenIssuer {
 }
 
 /// Returns the highest cluster version that a node reports.
-async fn cluster_version(etcd: &Etcd) -> Option<u64> {
-    let status = etcd.cluster.query(&etcd.tenant, Verb::Status, TIMEOUT).await.ok()?.json;
-    let statuses = storing_nodes(&etcd.cluster, &status).await;
+async fn cluster_version(cluster: &Cluster) -> Option<u64> {
+    let status = cluster.query(&Tenant::default(), Verb::Status, TIMEOUT).await.ok()?.json;
+    let statuses = storing_nodes(cluster, &status).await;
     statuses.iter().filter_map(|it| it["cluster_version"].as_u64()).max()
 }

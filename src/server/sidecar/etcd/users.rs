@@ -13,7 +13,7 @@
 //! when the sidecar is out of file descriptors or memory: then the previous password stays valid.
 
 use super::Etcd;
-use super::tokens::{Login, Password};
+use super::tokens::Password;
 use crate::etcd::members::USERS_MAX;
 use crate::etcd::status::Status;
 use crate::sidecar::token;
@@ -30,6 +30,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
+
+/// What a valid login token stands for.
+#[derive(Clone)]
+pub(super) struct Login {
+    /// The API handle that runs calls with the user's permissions.
+    pub(super) etcd: Arc<Etcd>,
+    pub(super) password: Arc<Password>,
+}
 
 /// How often the files are reloaded. This bounds the delay before a changed password or permission
 /// takes effect.
@@ -225,7 +233,7 @@ impl Users {
     pub(super) async fn with_login(&self, given: &[u8]) -> Result<Option<Login>, Status> {
         for (listed, etcd) in self.all.load_full().values() {
             if let Some(password) = &listed.password
-                && password.has_token(&self.etcd, given).await?
+                && password.has_token(&self.etcd.cluster, given).await?
             {
                 return Ok(Some(Login { etcd: Arc::clone(etcd), password: Arc::clone(password) }));
             }

@@ -177,9 +177,9 @@ impl KeysCommand<'_> {
         Ok(delivered_reply(String::new(), json!({}), &delivered))
     }
 
-    /// Updates the keys directory from the hosts, and prints what that has changed unless the output
-    /// format is JSON. Returns the epoch (version) of the trust bundle that the operation starts
-    /// from.
+    /// Updates the keys directory from the hosts, and prints what that has changed unless the
+    /// output format is JSON. Returns the epoch (version) of the trust bundle that the operation
+    /// starts from.
     fn catch_up(self) -> Result<u64, Failure> {
         let manager = KeyManager::of(self.cluster).leaving_out(self.left_out)?;
         // An error is ignored here. The operation repeats this step, and then reports the error and

@@ -284,10 +284,7 @@ impl fmt::Display for Step {
             }
             Action::SendAddresses => write!(f, "send the addresses of all nodes to {nodes}"),
             Action::RestartToMove => {
-                write!(
-                    f,
-                    "{nodes}: restart early at the new address, unless the cluster can do without it"
-                )
+                write!(f, "{nodes}: restart early at the new address, if the cluster needs it")
             }
             Action::Start => write!(f, "{nodes}: start"),
             Action::Reload => write!(f, "{nodes}: reload keys and certificates"),

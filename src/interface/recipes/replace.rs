@@ -181,9 +181,11 @@ fn check_input(import: &Import, prefix: &Bytes, console: &dyn Console) -> Result
     if !import.has_end && !console.reads_file() {
         return Err(Failure::usage(
             format!(
-                "nothing was written: the input does not end with {END}, so it may have been cut off"
+                "nothing was written: the input does not end with {END}, so it may have been \
+                 cut off"
             ),
-            "have the program that writes the input print that line only if it succeeds, or read from a file",
+            "have the program that writes the input print that line only if it succeeds, or read \
+             from a file",
         ));
     }
     if let Some(key) = import.keys.keys().chain(&import.skipped).find(|it| !it.starts_with(prefix))

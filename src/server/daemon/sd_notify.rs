@@ -67,7 +67,8 @@ impl Notifier {
     pub(super) fn from_environment() -> Notifier {
         let Some(address) = environment::variable(VARIABLE) else { return Notifier::default() };
         Notifier::new(&address).unwrap_or_else(|error| {
-            warn!(address = %address.display(), %error, "cannot send messages to the supervisor at {VARIABLE}");
+            let address = address.display();
+            warn!(%address, %error, "cannot send messages to the supervisor at {VARIABLE}");
             Notifier::default()
         })
     }

@@ -36,8 +36,8 @@ pub(super) enum CaStep {
 }
 
 impl CaStep {
-    /// Describes this step of the stage `phase`. A step that several stages have is described by its
-    /// purpose in each, so no description occurs twice in a rotation.
+    /// Describes this step of the stage `phase`. A step that several stages have is described by
+    /// its purpose in each, so no description occurs twice in a rotation.
     pub(super) fn describe(&self, role: CaRole, phase: Phase) -> String {
         let ca = role.title();
         let is_rollback = matches!(phase, Phase::Returning | Phase::DroppingNew);

@@ -112,7 +112,8 @@ impl SshHandler {
     ) -> Auth {
         match decision {
             Ok(principal) => {
-                debug!(source = %self.source, %presented, principal = principal.label(), "authenticated");
+                let source = self.source;
+                debug!(%source, %presented, principal = principal.label(), "authenticated");
                 self.principal = Some(principal.clone());
                 self.login = Some(ClientLogin::new(proof, self.source.ip(), now, principal));
                 Auth::Accept

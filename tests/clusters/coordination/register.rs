@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use std::fs;
 use std::sync::{Mutex, mpsc};
 use std::time::Duration;
-use support::{Cluster, poll_until};
+use support::{Cluster, WAIT_TIMEOUT, poll_until};
 
 #[test]
 fn a_service_is_registered_while_it_runs_and_is_healthy() {
@@ -101,26 +101,28 @@ fn only_enough_failures_in_a_row_remove_the_key(cluster: &Cluster, client: &Clie
         assert_eq!(history.matches("delete").count(), 1, "{history}");
     };
 
-    sh(cluster, "mkfifo started result").expect(0);
-    let _command = Background::sh(
-        cluster,
-        "paxos register by-command v --check-every 10ms --check-failures 3 \
-         --check 'echo > started; exit $(cat result)' -- cat",
-    );
-    follow_checks("by-command", &|| drop(fs::read(cluster.path("started")).unwrap()), &|passes| {
-        fs::write(cluster.path("result"), if passes { "0" } else { "1" }).unwrap();
+    let check = "touch started; until mv result taken 2>/dev/null; do sleep 0.01; done; sh taken";
+    let register = "paxos register by-command v --check-every 100ms --check-failures 3";
+    let mut command = Background::sh(cluster, &format!("{register} --check '{check}' -- cat"));
+    let start_check =
+        || poll_until("a check starts", || fs::remove_file(cluster.path("started")).ok());
+    follow_checks("by-command", &start_check, &|passes| {
+        sh(cluster, &format!("echo {passes} > new && mv new result")).expect(0);
     });
+    command.signal(Signal::TERM);
+    command.wait_for_exit();
 
     let (started_sender, started) = mpsc::channel();
     let (result, result_receiver) = mpsc::channel();
     let result_receiver = Mutex::new(result_receiver);
     let check = HealthCheck::blocking(move || {
-        started_sender.send(()).is_ok() && result_receiver.lock().unwrap().recv() == Ok(true)
+        started_sender.send(()).is_ok()
+            && result_receiver.lock().unwrap().recv_timeout(WAIT_TIMEOUT) == Ok(true)
     });
     let check = check.interval(Duration::from_millis(10)).failures(3);
     let _registration =
         client.register_with("by-library", "v", Duration::from_secs(60), check).unwrap();
-    follow_checks("by-library", &|| started.recv().unwrap(), &|passes| {
+    follow_checks("by-library", &|| started.recv_timeout(WAIT_TIMEOUT).unwrap(), &|passes| {
         result.send(passes).unwrap()
     });
     drop(result);

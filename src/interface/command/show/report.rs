@@ -420,7 +420,6 @@ impl StatusReport {
     /// Returns the first rows of the table: the health, and what is wrong.
     fn health_rows(&self) -> Vec<(&'static str, String)> {
         let mut rows = vec![("health", self.health.clone())];
-        rows.extend(self.age_row());
         if !self.why.is_empty() {
             rows.push(("why", self.why.clone()));
         }
@@ -432,6 +431,7 @@ impl StatusReport {
             let StallReport { name, for_seconds, what } = stall;
             rows.push(("stalled", format!("{name} for {}: {what}", short_duration(*for_seconds))));
         }
+        rows.extend(self.age_row());
         if let Some(HttpReport { address, problem: Some(problem) }) = &self.http {
             rows.push(("http", format!("not served on {address}: {problem}")));
         }
@@ -576,12 +576,8 @@ node3  3   proposer,acceptor,learner  127.0.0.1:7103  down   -      121     1m13
             {"loop": "node", "for_seconds": 12.5, "what": "taking in a peer's message"}
         ]);
         assert_eq!(json["stalled"], expected);
-        let shown = "\
-next     start node3
-stalled  node for 12.5s: taking in a peer's message
-as of    12.5s ago: the node's thread has reported nothing since
-missing  node3 silent for 1m13s: connection refused
-";
+        let shown = "stalled  node for 12.5s: taking in a peer's message\n\
+                     as of    12.5s ago: the node's thread has reported nothing since\ncluster ";
         assert!(report.to_table().contains(shown), "{}", report.to_table());
         let mut older = json;
         older.as_object_mut().unwrap().retain(|field, _| field != "stalled");

@@ -11,6 +11,17 @@
 //! | `PAXOS_BENCH_RUNS` | 5 | the number of runs |
 //! | `PAXOS_BENCH_PART` | | measure only the rows whose name contains this text |
 //! | `PAXOS_TEST_CTL` | | another build of `paxos-ctl`, to run the nodes with |
+//!
+//! With 64 connections, a put takes 64 µs of CPU time on all three nodes together, on two cores of
+//! an AMD EPYC. Ordering and storing the put take about 23 µs, its share of a batch's syncs and
+//! messages 24 µs, and its own SSH packets and system calls 16 µs. One busy connection needs about
+//! a third of that time.
+//!
+//! Reordering functions in the linker, holding back a follower's writes until its next vote,
+//! prefetching keys in small stores, and thin link-time optimisation each save between 1 and 8 %,
+//! which is not worth their cost. Letting one follower sync a quarter as often saves nothing. The
+//! allocator and reference counts together take only 6 % of a put's CPU time, and puts copy no
+//! nodes of the store's tree unless a reader holds an old version.
 
 #[allow(dead_code, reason = "other benches use more of it")]
 mod measure;

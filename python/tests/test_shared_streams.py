@@ -95,7 +95,7 @@ def test_recipes_do_not_log_in_on_any_route(cluster: Cluster, tmp_path: Path, ke
 
 def config_with_sshd(cluster: Cluster, folder: Path, route: str) -> Path:
     """Returns an ssh_config that runs `paxos` at an sshd, or jumps through it to the nodes."""
-    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"], check=True)
+    subprocess.check_call(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", folder / "key"])
     (folder / "paxos").symlink_to(cluster.programs.paxos)
     variables = f"PATH={folder} PAXOS_SOCKET={next(cluster.folder.rglob('n1/paxos.sock'))}"
     (folder / "sshd_config").write_text(

@@ -38,22 +38,23 @@ class Entry(EntryFields):
     in an entry that was not read from the store.
     """
 
-    _details: Sequence[Optional[int]] = (None, None, None)
+    # All fields of the item, as in a frame: the three of the tuple, and then the other attributes.
+    _details: Sequence[Optional[int]] = (None,) * 6
 
     @property
     def create_revision(self) -> int | None:
         """The revision at which the key was created."""
-        return self._details[0]
+        return self._details[3]
 
     @property
     def version(self) -> int | None:
         """The number of writes since the key was created."""
-        return self._details[1]
+        return self._details[4]
 
     @property
     def lease(self) -> str | None:
         """The id of the key's lease, or None if it has none."""
-        return None if self._details[2] is None else lease_text(self._details[2])
+        return None if self._details[5] is None else lease_text(self._details[5])
 
 
 class TxnResult(Dict[str, Any]):
@@ -142,7 +143,7 @@ def entry(item: Fields) -> Entry:
     """Converts an item of a response to an `Entry`."""
     found = Entry(field(item, "key") or b"", field(item, "value") or b"", item["revision"])
     lease = int(item["lease"], 16) if item.get("lease") else None
-    found._details = item.get("create_revision"), item.get("version"), lease
+    found._details = None, None, None, item.get("create_revision"), item.get("version"), lease
     return found
 
 
@@ -151,7 +152,7 @@ def entries_of(items: Sequence[Sequence[Any]]) -> list[Entry]:
     new = tuple.__new__  # This is faster than the constructor.
     entries = [new(Entry, item[:3]) for item in items]
     for one, item in zip(entries, items):
-        one._details = item[3:]
+        one._details = item
     return entries
 
 

@@ -14,7 +14,7 @@ use paxos_ssh_interface::command::show::report::{
 };
 use paxos_ssh_interface::wire::error::Failure;
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 const NOT_RUNNING: &str = "it is not running";
 
@@ -422,14 +422,17 @@ impl Overview {
         text.push('\n');
         let head = ["NAME", "ID", "PID", "STATE", "ROLES", "ADDRESS", "CHOSEN", "APPLIED"];
         text.push_str(&table(head, rows));
-        let errors = self.nodes.iter().filter(|node| !node.is_error_redundant);
-        let errors: Vec<(&str, &str)> =
-            errors.filter_map(|node| Some((node.name.as_str(), node.error.as_deref()?))).collect();
-        // Print each error once, with all nodes that have it.
-        let mut printed = BTreeSet::new();
-        for (_, error) in errors.iter().filter(|(_, error)| printed.insert(*error)) {
-            let nodes = errors.iter().filter(|(_, other)| other == error).map(|(name, _)| *name);
-            text.push_str(&format!("{}: {error}\n", Vec::from_iter(nodes).join(", ")));
+        let mut errors: Vec<(Vec<&str>, &str)> = Vec::new();
+        for node in self.nodes.iter().filter(|node| !node.is_error_redundant) {
+            let Some(error) = node.error.as_deref() else { continue };
+            // Nodes that respond often report the same problem of the cluster. Print that once.
+            match errors.iter_mut().find(|(_, known)| *known == error && node.state.is_some()) {
+                Some((names, _)) => names.push(&node.name),
+                None => errors.push((vec![&node.name], error)),
+            }
+        }
+        for (names, error) in errors {
+            text.push_str(&format!("{}: {error}\n", names.join(", ")));
         }
         text
     }

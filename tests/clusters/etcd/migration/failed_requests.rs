@@ -75,6 +75,8 @@ fn a_copy_that_has_written_never_reports_that_nothing_was_changed() {
             put(&etcd, &format!("few/{number:03}"), "v").await;
         }
         check_each_request(&migration, "import few/ --add --from-etcd", &migration.target).await;
+        // An export also needs an etcd whose revision is above the cluster's.
+        sh(&migration.source, "seq -f 'put k %g' 100 | paxos batch").expect(0);
         check_each_request(&migration, "export few/ --to-etcd", &migration.source).await;
     });
 }

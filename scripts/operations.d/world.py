@@ -241,7 +241,8 @@ class World:
             if parse_certificate(older.text).key == parse_certificate(text).key:
                 return older.key
         key = self.new_key()
-        shutil.copy(keys.path / "people" / name, Path("users", key))
+        for suffix in ("", ".pub"):
+            shutil.copy(keys.path / "people" / f"{name}{suffix}", Path("users", key + suffix))
         return key
 
     def unseen_text(self, keys: KeysDirectory, name: str) -> str | None:

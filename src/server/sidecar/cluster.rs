@@ -588,6 +588,12 @@ impl Cluster {
         self.set_trouble(trouble);
     }
 
+    /// Like `set_trouble`, but logs no warning, because the stop was requested.
+    pub(super) fn set_stopping(&self, reason: String) {
+        self.metrics.cluster_serves.set(false.into());
+        self.lock().trouble = Some(reason);
+    }
+
     /// Sets the reason why the sidecar is not ready.
     pub(super) fn set_trouble(&self, trouble: Option<String>) {
         self.metrics.cluster_serves.set(trouble.is_none().into());

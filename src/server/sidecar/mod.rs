@@ -187,7 +187,7 @@ async fn shut_down(
     close_listeners: impl FnOnce(),
     mut serving: JoinSet<()>,
 ) {
-    cluster.set_trouble(Some(limiter::shutting_down().message));
+    cluster.set_stopping(limiter::shutting_down().message);
     limiter.closing.cancel();
     let drained = async {
         // A slow request on another API must leave time for the etcd API.

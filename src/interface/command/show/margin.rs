@@ -30,7 +30,7 @@ impl MarginReport {
     /// Returns a row for the status table if the margin is low.
     pub fn row(&self) -> Option<(&'static str, String)> {
         let MarginReport { nodes, configured, .. } = self;
-        let text = format!("{nodes} (nodes that can still fail; {configured} without faults)");
+        let text = format!("{nodes} (nodes that can still fail; normally {configured})");
         self.is_low().then_some(("margin", text))
     }
 }

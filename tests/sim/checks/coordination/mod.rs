@@ -66,6 +66,32 @@ impl ChangeLog {
         self.versions.get(key)?.range(..=revision).next_back()?.1.as_ref()
     }
 
+    /// A store that catches up can apply revisions and compact them in a single step, before any
+    /// check has seen them. This method records their effect on the keys that have not changed
+    /// since.
+    fn bridge_compacted_changes(&mut self, store: &Store<MemoryEngine>) {
+        let first_kept = store.changes_after(self.revision).next().map(|event| event.revision);
+        let last_missed = first_kept.map_or(store.revision(), |first| first - 1);
+        if last_missed <= self.revision {
+            return;
+        }
+        let view = store.view();
+        let changed_later = Vec::from_iter(store.changes_after(last_missed).map(|event| event.key));
+        for (key, versions) in &mut self.versions {
+            if view.get(key).is_none() && !changed_later.contains(key) {
+                versions.insert(last_missed, None);
+            }
+        }
+        let mut after = None;
+        while let items @ [.., last] = &view.page(ROOT.as_bytes(), after).items[..] {
+            for item in items.iter().filter(|item| item.revision <= last_missed) {
+                let versions = self.versions.entry(item.key.clone()).or_default();
+                versions.insert(item.revision, Some(Row::of(item)));
+            }
+            after = Some(last.key.clone());
+        }
+    }
+
     /// Returns whether the changes from `revision` onwards may exceed seven eighths of the history
     /// limit, which is as much as a store keeps when it compacts.
     fn may_exceed_limit(&self, revision: u64) -> bool {
@@ -135,6 +161,7 @@ impl Coordination {
         if store.cluster_version() < SERVING_VERSION {
             violated("versions", "a write was applied before the cluster version was raised");
         }
+        self.change_log.bridge_compacted_changes(store);
         for event in store.changes_after(self.change_log.revision) {
             let log = &mut self.change_log;
             log.history_bytes_before.entry(event.revision).or_insert(log.history_bytes);

@@ -68,7 +68,7 @@ fn the_next_deployment_raises_the_version_if_the_first_was_killed() {
         child.0.kill().expect("the child can be killed");
         child.0.wait().expect("the child can be waited for");
         let state = || fs::read_to_string(ctl.keys.join("state.yaml")).unwrap();
-        assert!(state().contains("raise_to: 8"), "before {next_command}: {}", state());
+        assert!(state().contains("raise_to: 9"), "before {next_command}: {}", state());
 
         ctl.run(&[next_command, "--yes"]).expect(0);
         ctl.update_ssh_config();

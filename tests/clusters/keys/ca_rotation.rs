@@ -151,7 +151,7 @@ fn undoing_a_rotation_disconnects_one_node_at_a_time() {
     while_writing(&cluster, || {
         let report = cluster.keys(&["rollback"]).expect(0).output();
         for node in NODES {
-            let step = format!("{node}: stop trusting the old peer CA");
+            let step = format!("{node}: stop trusting the new peer CA");
             assert!(report.contains(&step), "{report}");
         }
     });

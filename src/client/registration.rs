@@ -30,7 +30,7 @@ impl Registration {
     /// Ends the registration as dropping it would, but waits for the result.
     ///
     /// # Errors
-    /// The same as [`Lease::revoke`].
+    /// The same as [`Lease::revoke`](super::Lease::revoke).
     pub async fn withdraw(self) -> Result<(), Error> {
         drop(self.stop);
         Ok(self.task.await.unwrap_or_else(|_| Err(lost("its runtime has shut down")))?)

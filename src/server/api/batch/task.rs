@@ -10,14 +10,13 @@ use crate::api::load::OUTPUT_BYTES;
 use crate::api::load::size::{INLINE_REQUEST_BYTES_MAX, Size};
 use crate::api::node::Backend;
 use crate::api::recipes::RecipeClient;
-use crate::api::{data, list, send, send_stderr};
+use crate::api::{data, list, send};
 use crate::network::server::session::Gone;
 use futures::stream::{FuturesUnordered, StreamExt};
 use paxos_ssh_interface::command::show::answer::{CommandResult, Page, write_line};
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::request::Verb;
-use paxos_ssh_interface::recipes::detached;
 use paxos_ssh_interface::wire::client_request::{Request, Scan};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, Instant};
@@ -76,16 +75,6 @@ impl<B: Backend> Batch<B> {
             self.lock().is_writing = false;
             self.to_reader.notify_one();
         }
-        self.detached.end();
-        Ok(())
-    }
-
-    /// Warns about puts that have made a key with a lease permanent, until the batch has ended.
-    pub(super) async fn write_warnings(&self) -> Result<(), Gone> {
-        let node = RecipeClient::new(&self.executor, &self.access, self.options.timeout);
-        while let Some(warning) = self.detached.next_warning(&node).await {
-            send_stderr(&self.output, warning.into()).await?;
-        }
         Ok(())
     }
 
@@ -102,14 +91,8 @@ impl<B: Backend> Batch<B> {
                 Box::pin(self.get(args, timeout)).await
             }
             Verb::Data(args) => {
-                let may_detach = detached::needs_check(&args.client_request);
-                let deadline = Instant::now() + timeout;
-                let result =
-                    Box::pin(self.executor.run_admitted(&self.access, args, deadline)).await?;
-                if may_detach {
-                    self.detached.add(&result);
-                }
-                Ok(result)
+                Box::pin(self.executor.run_admitted(&self.access, args, Instant::now() + timeout))
+                    .await
             }
             other => self.executor.run(&self.access, other, Instant::now() + timeout).await,
         }

@@ -105,8 +105,9 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         Items { items, count, more }
     }
 
-    /// Like [`Past::read`], for a single key. It scans the history only if the key has changed
-    /// since, and only up to the first such change.
+    /// Reads one key as it was at the requested revision. If the key has not changed since then,
+    /// the current row is the result. Otherwise the history is scanned up to the key's first later
+    /// change, which holds the old row.
     fn read_key(&self, key: &[u8], read: &RangeRead, budget: &mut usize) -> Items {
         let mut current = None;
         self.view.rows().scan(Space::Keys, Bound::Included(key), |found, row| {

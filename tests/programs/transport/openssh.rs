@@ -14,10 +14,13 @@ use paxos_ssh_interface::transport::client::{ClientIdentity, DialError};
 use paxos_ssh_interface::transport::settings::Settings;
 use std::fs;
 use std::io::Write;
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use support::ChildGuard;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 #[tokio::test]
 async fn ssh_runs_commands_and_preserves_every_byte() {
@@ -176,12 +179,35 @@ async fn concurrent_uploads_over_one_connection_survive_rekeying() {
     assert_eq!(ssh.node.counters.authenticated.value(), 2, "a connection was not shared");
 }
 
+/// Relays one connection to `node`, and returns the port to connect to. The client's bytes arrive
+/// in small pieces with pauses, so that consecutive SSH messages never arrive together.
+async fn slow_relay(node: SocketAddr) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    tokio::spawn(async move {
+        let (mut from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
+        let node = TcpStream::connect(node).await.unwrap();
+        node.set_nodelay(true).unwrap();
+        let (mut from_node, mut to_node) = node.into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut from_node, &mut to_client).await });
+        // An encrypted message is longer than this.
+        let mut piece = [0; 24];
+        while let Ok(length @ 1..) = from_client.read(&mut piece).await
+            && to_node.write_all(&piece[..length]).await.is_ok()
+        {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    });
+    port
+}
+
 /// When a multiplexed client is killed, the SSH control master sends EOF as if the input were
 /// complete.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_input_of_a_killed_client_is_not_mistaken_for_complete_input() {
     let Some(ssh) = SshClient::start(Settings::default()).await else { return };
-    let options = ssh.multiplexing_options();
+    let mut options = ssh.multiplexing_options();
+    options.push(format!("-oPort={}", slow_relay(ssh.node.address).await));
     let multiplexed: Vec<&str> = options.iter().map(String::as_str).collect();
     assert_eq!(ssh.run_with(&multiplexed, READ_INPUT, b"all").await.exit, Some(0));
     ssh.node.commands.wait_event(SessionEvent::InputComplete, 1).await;
@@ -190,10 +216,13 @@ async fn the_input_of_a_killed_client_is_not_mistaken_for_complete_input() {
         client.arg("-F").arg(ssh.path("config")).args(&multiplexed);
         client.args(["node1", READ_INPUT]).stdin(Stdio::piped()).stderr(Stdio::null());
         let mut client = ChildGuard(client.spawn().unwrap());
-        client.0.stdin.as_mut().unwrap().write_all(b"a part").unwrap();
+        // The input stays open, also after the client has been killed.
+        let mut input = client.0.stdin.take().unwrap();
+        input.write_all(b"a part").unwrap();
         // The count includes the chunk of the complete input above.
         ssh.node.commands.wait_event(SessionEvent::InputChunk, round + 1).await;
         client.0.kill().unwrap();
+        client.0.wait().unwrap();
         // The control master sends nothing until it has other work, so run another command.
         assert_eq!(ssh.run_with(&multiplexed, &print_and_exit(0), b"").await.exit, Some(0));
         ssh.node.commands.wait_event(SessionEvent::InputAborted, round).await;

@@ -16,7 +16,7 @@ use super::dismissal::OpenSessions;
 use super::limits::ConnectionPermit;
 use super::login::{CurrentLogin, describe};
 use super::outbound::{shortcut_to, write_output};
-use super::probe::Probe;
+use super::probe::{Pings, Probe};
 use super::session::{ExecRequest, ExecSession, TransportEnds};
 use super::terminal::{Terminal, to_screen};
 use super::window_reserve::{WindowReserve, is_needed_for};
@@ -73,6 +73,7 @@ pub(crate) struct SshHandler {
     refusals: u32,
     channels: HashMap<ChannelId, ServerChannel>,
     channels_opened: u64,
+    pings: Pings,
     pub(super) sessions: Arc<OpenSessions>,
 }
 
@@ -97,6 +98,7 @@ impl SshHandler {
             refusals: 0,
             channels: HashMap::new(),
             channels_opened: 0,
+            pings: Pings::new(),
             sessions: Arc::default(),
         }
     }
@@ -405,15 +407,15 @@ impl Handler for SshHandler {
     async fn channel_eof(
         &mut self,
         id: ChannelId,
-        _session: &mut Session,
+        session: &mut Session,
     ) -> Result<(), russh::Error> {
         if let Some(channel) = self.channels.get_mut(&id)
             && let Purpose::Session { stdin, life, keyboard } = &mut channel.purpose
         {
-            match keyboard {
-                Some(keyboard) => keyboard.end(stdin),
-                None => stdin.end_unless_closed(life.clone()),
+            if let Some(keyboard) = keyboard {
+                keyboard.flush(stdin);
             }
+            stdin.end_unless_closed(self.pings.send(session)?, life.clone());
         }
         Ok(())
     }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Backpressure starts when more than this much input is unread. The amount is large enough to keep
@@ -21,13 +20,6 @@ pub(super) const STDIN_BYTES_MAX: usize = 4 << 20;
 
 /// The memory overhead of one buffered chunk.
 const CHUNK_OVERHEAD_BYTES: usize = 64;
-
-/// If a channel closes within this time after EOF, the client is assumed to have been killed.
-///
-/// EOF alone does not prove that the input is complete. When an `ssh` process that uses
-/// `ControlMaster` is killed, the master process also sends EOF, and then closes the channel at
-/// once. A healthy client keeps the channel open after EOF, to wait for the response.
-const CLOSE_AFTER_EOF: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
 struct InputBuffer {
@@ -205,15 +197,24 @@ impl StdinFeed {
         self.0.end();
     }
 
-    /// Signals EOF after a short delay, unless the channel closes first. An immediate close means
-    /// that the client was killed and its input is incomplete. See [`CLOSE_AFTER_EOF`].
-    pub(super) fn end_unless_closed(&self, life: Lifecycle) {
+    /// Signals EOF once the client has answered a ping that was sent after its EOF, unless the
+    /// channel has closed by then. `answer` is false if the connection ends first.
+    ///
+    /// EOF alone does not prove that the input is complete. When an `ssh` process that uses
+    /// `ControlMaster` is killed, the master process also sends EOF, and closes the channel before
+    /// it reads another message. A healthy client keeps the channel open, to wait for the response.
+    /// The connection's keepalives limit the wait for the answer.
+    pub(super) fn end_unless_closed(
+        &self,
+        answer: impl Future<Output = bool> + Send + 'static,
+        life: Lifecycle,
+    ) {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
-            // If the channel closes before the timeout, EOF is signalled later, when the
-            // `StdinFeed` is dropped. The session is already marked as closed by then, so the
-            // reader can tell that its input is incomplete.
-            if tokio::time::timeout(CLOSE_AFTER_EOF, life.closed()).await.is_err() {
+            // If the channel closes first, EOF is signalled when the `StdinFeed` is dropped. The
+            // session is already marked as closed by then, so the reader can tell that its input is
+            // incomplete.
+            if answer.await && !life.is_closed() {
                 shared.end();
             }
         });

@@ -77,13 +77,12 @@ impl Keyboard {
         Ok(())
     }
 
-    /// Handles EOF from the client, after delivering any incomplete line.
-    pub(crate) fn end(&mut self, stdin: &StdinFeed) {
+    /// Delivers any incomplete line, because the client has sent EOF.
+    pub(crate) fn flush(&mut self, stdin: &StdinFeed) {
         let rest = std::mem::take(&mut self.editor.line);
         // Ignore an overflow of the input buffer. It means that the command has fallen so far
         // behind in reading its input that the channel is about to be closed anyway.
         let _ = stdin.push(&rest);
-        stdin.end();
     }
 }
 

@@ -5,11 +5,11 @@
 //! the node, when a node is killed or frozen or the caller's key lacks permissions.
 //! `tests/library/verify.rs` covers the faults that cannot be induced in a real node.
 
+use crate::keys::fixtures::ctl_with_keys;
 use crate::{permit, stable_leader};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use support::{ALL_ROLES, Cluster, CommandOutput, Quorums, run};
 
@@ -106,15 +106,6 @@ fn follower(cluster: &Cluster) -> &'static str {
     ["p1", "p2", "p3"].into_iter().find(|name| *name != leader).unwrap()
 }
 
-/// Runs `paxos-ctl ARGS` with the keys directory `keys`.
-#[track_caller]
-fn ctl_with(cluster: &Cluster, keys: &Path, args: &[&str]) -> CommandOutput {
-    let mut command = Command::new(support::paxos_ctl());
-    command.args(args).env_remove("PAXOS_INVENTORY").env_remove("PAXOS_KEYS_DIR");
-    command.arg("-i").arg(cluster.path("inventory.yaml")).arg("--keys-dir").arg(keys);
-    run(&mut command, b"")
-}
-
 #[test]
 fn a_cluster_with_separate_roles_passes() {
     let _permit = permit::ordinary();
@@ -179,7 +170,7 @@ fn verify_fails_without_the_permission_to_read_logs() {
     let _permit = permit::ordinary();
     let cluster = Cluster::start();
     let operator_keys = cluster.path("keys");
-    ctl_with(&cluster, &operator_keys, &["keys", "issue", "clerk", "--role", "read,write"])
+    ctl_with_keys(&cluster, &operator_keys, &["keys", "issue", "clerk", "--role", "read,write"])
         .expect(0);
     let (keys, people) = (cluster.path("clerks-keys"), cluster.path("clerks-keys/people"));
     // In a copy of the keys directory, the clerk's key replaces the operator's.
@@ -188,7 +179,7 @@ fn verify_fails_without_the_permission_to_read_logs() {
         let (from, to) = (format!("clerk{suffix}"), format!("operator{suffix}"));
         fs::rename(people.join(from), people.join(to)).unwrap();
     }
-    let result = ctl_with(&cluster, &keys, &["verify", "-o", "json"]);
+    let result = ctl_with_keys(&cluster, &keys, &["verify", "-o", "json"]);
     let failed = failed_checks(&result);
     let (check, lines) = &failed[0];
     assert_eq!(check, "proposer-reachable", "{}", result.output());

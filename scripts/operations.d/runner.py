@@ -215,7 +215,8 @@ class Runner:
             status = self.execute(Step(replace(command, verb="keys resume", arguments=())))
             self.has_paused = False
         elif status != 0 and command.operator != JOB:
-            if self.world.missing_keys(self.keys[command.operator]):
+            keys = self.keys[command.operator]
+            if keys.exists() and self.world.missing_keys(keys):
                 # The operator fetches the newer keys, so that later commands can succeed.
                 self.copy_keys(command.operator)
         return status

@@ -20,7 +20,7 @@ use super::ca_stages::new_ca_file;
 use super::files::{exists, is_vacant};
 use super::issuer::ca_file;
 use paxos_ssh_interface::files::environment;
-use paxos_ssh_interface::transport::pki::bundle::{CaRole, Signature};
+use paxos_ssh_interface::transport::pki::bundle::{CaRole, CaStage, Signature};
 use paxos_ssh_interface::transport::pki::ca_key::{Agent, CaKey, Signing};
 use paxos_ssh_interface::transport::pki::certify::{self, IssueError, PrivateKey, PublicKey};
 use paxos_ssh_interface::transport::pki::identity::TrustError;
@@ -140,9 +140,29 @@ impl Signers {
         }
     }
 
-    /// Signs a trust bundle with each of the keys in `roots`. During a root key rotation, `roots`
-    /// holds both the old and the new key, because some nodes might trust only one of the two.
-    /// `path` is used in error messages.
+    /// Returns the private keys that sign `bundle`, given its root keys. During a root key rotation,
+    /// both the old and the new key sign, because some nodes might trust only one of the two. The
+    /// key that is not the current one is left out if this directory lacks it, so that a revocation
+    /// never has to wait for the rotation.
+    pub(crate) fn root_keys(
+        &self,
+        bundle: &Bundle,
+        roots: &[&PublicKey],
+    ) -> Result<Vec<CaKey>, KeysError> {
+        let is_optional = |root: &PublicKey| {
+            bundle.ca_keys.iter().any(|ca| ca.key == *root && ca.stage != CaStage::Current)
+        };
+        let mut keys = Vec::new();
+        for root in roots {
+            match self.find(CaRole::Root, root) {
+                Err(KeysError::NoSigner { .. }) if is_optional(root) => {}
+                key => keys.push(key?),
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Signs a trust bundle with its [`Signers::root_keys`]. `path` is used in error messages.
     pub(crate) fn sign(
         &self,
         bundle: &Bundle,
@@ -150,9 +170,8 @@ impl Signers {
         path: &Path,
     ) -> Result<String, KeysError> {
         let unsigned = |source| KeysError::Bundle { path: path.to_owned(), source };
-        let sign = |root: &&PublicKey| {
-            let key = self.find(CaRole::Root, root)?;
-            bundle.signature(&key).map_err(|source| match key.refusal() {
+        let sign = |key: &CaKey| {
+            bundle.signature(key).map_err(|source| match key.refusal() {
                 None => unsigned(source),
                 Some(reason) => {
                     let what = format!("the trust bundle of epoch {}", bundle.epoch);
@@ -160,7 +179,8 @@ impl Signers {
                 }
             })
         };
-        let signatures: Vec<Signature> = roots.iter().map(sign).collect::<Result<_, _>>()?;
+        let keys = self.root_keys(bundle, roots)?;
+        let signatures: Vec<Signature> = keys.iter().map(sign).collect::<Result<_, _>>()?;
         bundle.signed_by(&signatures).map_err(unsigned)
     }
 

@@ -1,6 +1,6 @@
 //! Tests `paxos-ctl keys repair` on running nodes. Its unit tests cover the states of a rotation.
 
-use super::fixtures::{is_accepted, pids};
+use super::fixtures::{ctl_with_keys, is_accepted, pids};
 use crate::coordination::sh;
 use crate::{exit, permit};
 use std::fs;
@@ -36,6 +36,23 @@ fn the_root_key_alone_restores_trust_after_a_copy_was_lost_during_a_rotation() {
     assert!(is_accepted(&cluster, "keys", "alice"));
     let socket = cluster.directory("sidecar@node1").join("paxos.sock");
     sh(&cluster, &format!("paxos --socket {socket:?} put k v --timeout 30s")).expect(0);
+    cluster.ctl(&["plan"]).expect(0);
+}
+
+#[test]
+fn a_copy_that_lacks_the_new_root_key_can_revoke_during_its_rotation() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    cluster.keys(&["issue", "alice", "--role", "write"]).expect(0);
+    sh(&cluster, "cp -a keys colleague").expect(0);
+    cluster.keys(&["rotate", "--ca", "root", "--until", "learned"]).expect(0);
+    assert!(is_accepted(&cluster, "keys", "alice"));
+    ctl_with_keys(&cluster, &cluster.path("colleague"), &["keys", "revoke", "alice"]).expect(0);
+    assert!(!is_accepted(&cluster, "keys", "alice"));
+
+    // The revocation survives the end of the rotation.
+    cluster.keys(&["resume"]).expect(0);
+    assert!(!is_accepted(&cluster, "keys", "alice"));
     cluster.ctl(&["plan"]).expect(0);
 }
 

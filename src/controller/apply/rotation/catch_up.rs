@@ -38,9 +38,8 @@ impl HostsReport {
              the new key"
         );
         let hint = ctl_hint!(
-            "finish the rotation with that copy ({}), and copy it here; if that copy is lost, end \
-             the rotation: {}",
-            "keys resume",
+            "finish the rotation with \"keys resume\" in that copy, and copy it here; if that copy \
+             is lost, end the rotation: {}",
             "keys repair"
         );
         Err(Failure::new(Code::BadSettings, message, hint))

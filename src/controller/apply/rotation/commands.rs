@@ -201,9 +201,8 @@ impl Issuer {
         for role in roles {
             match role {
                 Root => {
-                    for root in self.keys.bundle.roots(self.keys.root()) {
-                        self.signers.find(Root, root)?;
-                    }
+                    let bundle = &self.keys.bundle;
+                    self.signers.root_keys(bundle, &bundle.roots(self.keys.root()))?;
                 }
                 role => _ = self.ca(*role)?,
             }

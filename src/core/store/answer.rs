@@ -10,7 +10,7 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 use super::cost::{Meter, check_budgets, work_of_row};
-use super::engine::{ReadEngine, Space};
+use super::engine::{ReadEngine, Row, Space};
 use super::history::lookback::NodeContext;
 use super::history::{KeyChange, check_revision};
 use super::import::ImportStep;
@@ -284,6 +284,20 @@ impl<S: ReadEngine> View<S> {
     pub fn lease_at(&self, key: &[u8], revision: u64) -> Option<Option<LeaseId>> {
         let numbers = self.rows().peek(Space::Keys, key, |row| split_key_value(row).0)?;
         (numbers.mod_revision == revision).then_some(numbers.lease)
+    }
+
+    /// Returns true if the history has `revision`, and no put in it has detached a key from its
+    /// lease.
+    pub fn has_kept_leases(&self, revision: u64) -> bool {
+        let history = self.history();
+        let has_lease = |row: &Row| split_key_value(row).0.lease.is_some();
+        let detaches = |change: &KeyChange| {
+            change.before.as_ref().is_some_and(has_lease)
+                && change.after.as_ref().is_some_and(|row| !has_lease(row))
+        };
+        let later = history.from(history.index_of(revision));
+        (history.first()..=self.revision()).contains(&revision)
+            && !later.take_while(|change| change.revision == revision).any(detaches)
     }
 
     /// Returns every lease with its keys.

@@ -293,7 +293,8 @@ async fn check_batch(cluster: &dyn KvClient, batch: Batch) -> Result<Vec<Bytes>,
     let keys: Vec<Bytes> = batch.into_iter().map(|(key, _)| key).collect();
     let puts = keys.iter().map(|key| put(key.clone(), Bytes::new())).collect();
     txn(cluster, Txn::permission_check(keys[0].clone(), puts)).await?;
-    Ok(detached::leased_at(cluster, &keys, None).await.unwrap_or_default())
+    let now = keys.into_iter().map(|key| (key, None)).collect();
+    Ok(detached::leased_at(cluster, now).await.unwrap_or_default())
 }
 
 /// Returns the number of keys written, and their revision.

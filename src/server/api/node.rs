@@ -94,6 +94,11 @@ pub trait Backend: Clone + Send + Sync + 'static {
         Some(None)
     }
 
+    /// Returns true if this node knows that `revision` has detached no key from its lease.
+    fn has_kept_leases(&self, _revision: u64) -> bool {
+        false
+    }
+
     /// Takes a snapshot of this node's store with the requested consistency. Returns `None` if the
     /// node stores no data.
     fn take_snapshot(
@@ -249,6 +254,10 @@ impl Backend for NodeHandle {
 
     fn lease_of(&self, key: &[u8], revision: u64) -> Option<Option<LeaseId>> {
         self.with_view(|view| view.lease_at(key, revision))?
+    }
+
+    fn has_kept_leases(&self, revision: u64) -> bool {
+        self.with_view(|view| view.has_kept_leases(revision)).unwrap_or(false)
     }
 
     fn replicate(

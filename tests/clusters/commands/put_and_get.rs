@@ -22,6 +22,9 @@ fn a_put_keeps_the_lease_of_a_key_or_warns_that_it_is_gone() {
         ("echo new | ssh -F ssh_config edge paxos put k - --json FLAG", "--keep-lease"),
         ("paxos --socket sidecar/paxos.sock put k new --if-value old FLAG", "--keep-lease"),
         ("echo then put k new FLAG | paxos txn", "--keep-lease"),
+        ("echo put k new FLAG | paxos --to node1 batch", "--keep-lease"),
+        ("echo put k new FLAG | ssh -F ssh_config edge paxos batch", "--keep-lease"),
+        ("echo put k new FLAG | paxos --socket sidecar/paxos.sock batch", "--keep-lease"),
         (
             r#"paxos txn '{"then":[{"op":"txn","then":[{"op":"put","key":"k","value":""FLAG}]}]}'"#,
             r#","keep_lease":true"#,
@@ -46,6 +49,21 @@ fn a_put_keeps_the_lease_of_a_key_or_warns_that_it_is_gone() {
     assert_eq!(lease(), registered);
     sh(&cluster, "paxos put missing v --keep-lease").expect(exit::NOT_FOUND);
     sh(&cluster, "paxos put k v --keep-lease --ttl 1h").expect(exit::USAGE);
+}
+
+/// The puts of a batch are checked in groups, so the leased key takes each position in turn.
+#[test]
+fn a_long_batch_warns_about_exactly_the_keys_that_it_has_made_permanent() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    for (before, after) in [(0, 300), (127, 0), (128, 1), (300, 300)] {
+        let others = |count: usize| String::from_iter((0..count).map(|it| format!("put {it} v\n")));
+        let input = format!("{}put k old --ttl 1h\nput k new\n{}", others(before), others(after));
+        let output = cluster.ssh_input("node1", "paxos batch --window 100", input.as_bytes());
+        let stderr = String::from_utf8(output.expect(0).stderr).unwrap();
+        let expected = "paxos: warning: \"k\" had a lease, but is now permanent";
+        assert!(stderr.starts_with(expected) && stderr.lines().count() == 1, "{before}: {stderr}");
+    }
 }
 
 #[test]

@@ -29,6 +29,7 @@ use super::command::{CommandError, conclude};
 use super::executor::Executor;
 use super::node::Backend;
 use crate::network::server::session::{Output, Stdin};
+use futures::future::try_join;
 use paxos_ssh_interface::command::words::request::Format;
 use std::sync::Arc;
 use std::time::Instant;
@@ -49,7 +50,9 @@ pub(super) async fn serve<B: Backend>(
         () = output.gone() => Err(CommandError::Interrupted),
         never = input::read(&batch, stdin) => match never {},
         never = batch.run_deferred() => match never {},
-        served = batch.write_responses() => served.map_err(CommandError::from),
+        served = try_join(batch.write_responses(), Box::pin(batch.write_warnings())) => {
+            served.map(drop).map_err(CommandError::from)
+        }
     };
     executor.count("batch", started, None);
     let ended = served.and_then(|()| match batch.lock().failure.take() {

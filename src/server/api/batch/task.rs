@@ -10,13 +10,14 @@ use crate::api::load::OUTPUT_BYTES;
 use crate::api::load::size::{INLINE_REQUEST_BYTES_MAX, Size};
 use crate::api::node::Backend;
 use crate::api::recipes::RecipeClient;
-use crate::api::{data, list, send};
+use crate::api::{data, list, send, send_stderr};
 use crate::network::server::session::Gone;
 use futures::stream::{FuturesUnordered, StreamExt};
 use paxos_ssh_interface::command::show::answer::{CommandResult, Page, write_line};
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::{self, ParsedCommand};
 use paxos_ssh_interface::command::words::request::Verb;
+use paxos_ssh_interface::recipes::detached;
 use paxos_ssh_interface::wire::client_request::{Request, Scan};
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::time::{Duration, Instant};
@@ -75,6 +76,27 @@ impl<B: Backend> Batch<B> {
             self.lock().is_writing = false;
             self.to_reader.notify_one();
         }
+        self.detached.end();
+        Ok(())
+    }
+
+    /// Notes the result of a write that may have made a key with a lease permanent.
+    pub(super) fn check_leases(&self, result: &CommandResult) {
+        // Looking at this node's own history is much cheaper than the check, which is a request.
+        if let CommandResult::Written { revision, .. } = result
+            && self.executor.backend().has_kept_leases(*revision)
+        {
+            return;
+        }
+        self.detached.add(result);
+    }
+
+    /// Warns about puts that have made a key with a lease permanent, until the batch has ended.
+    pub(super) async fn write_warnings(&self) -> Result<(), Gone> {
+        let node = RecipeClient::new(&self.executor, &self.access, self.options.timeout);
+        while let Some(warning) = self.detached.next_warning(&node).await {
+            send_stderr(&self.output, warning.into()).await?;
+        }
         Ok(())
     }
 
@@ -91,8 +113,14 @@ impl<B: Backend> Batch<B> {
                 Box::pin(self.get(args, timeout)).await
             }
             Verb::Data(args) => {
-                Box::pin(self.executor.run_admitted(&self.access, args, Instant::now() + timeout))
-                    .await
+                let may_detach = detached::needs_check(&args.client_request);
+                let deadline = Instant::now() + timeout;
+                let result =
+                    Box::pin(self.executor.run_admitted(&self.access, args, deadline)).await?;
+                if may_detach {
+                    self.check_leases(&result);
+                }
+                Ok(result)
             }
             other => self.executor.run(&self.access, other, Instant::now() + timeout).await,
         }

@@ -20,6 +20,7 @@ use paxos_ssh_interface::command::show::answer::{CommandResult, LineId, write_li
 use paxos_ssh_interface::command::words::data_command::DataCommand;
 use paxos_ssh_interface::command::words::line::ParsedCommand;
 use paxos_ssh_interface::command::words::request::Verb;
+use paxos_ssh_interface::recipes::detached::{self, BatchCheck};
 use paxos_ssh_interface::recipes::remainder;
 use paxos_ssh_interface::wire::client_request::{At, Request};
 use paxos_ssh_interface::wire::error::{Code, Failure, Reason};
@@ -135,6 +136,7 @@ pub(super) struct Batch<B> {
     pub(super) output: Output,
     /// Limits the number of concurrent list requests.
     pub(super) lists: Semaphore,
+    pub(super) detached: BatchCheck,
     window: Mutex<Window>,
     /// These three signals wake the input reader, the runner of deferred commands, and the response
     /// writer.
@@ -159,6 +161,7 @@ impl<B: Backend> Batch<B> {
             options,
             output: output.clone(),
             lists: Semaphore::new(LISTS_MAX),
+            detached: BatchCheck::default(),
             window: Mutex::new(Window {
                 capacity: options.window,
                 held: output.holder().hold(0),
@@ -266,6 +269,7 @@ impl<B: Backend> Batch<B> {
         // batch alive.
         let batch = Arc::downgrade(self);
         let request = submitted.request.clone();
+        let may_detach = detached::needs_check(&submitted);
         self.executor.submit(&self.access, submitted, deadline, move |result| {
             let Some(batch) = batch.upgrade() else { return };
             let mailbox = batch.mailbox.clone().filter(|mailbox| !mailbox.is_own());
@@ -274,7 +278,12 @@ impl<B: Backend> Batch<B> {
             // determined, the result becomes `None`, and the read is repeated.
             let result = result.map(|answer| batch.executor.add_lease(answer)).transpose();
             let end = move || match result {
-                Some(result) => batch.complete(ticket, result),
+                Some(result) => {
+                    if may_detach && let Ok(result) = &result {
+                        batch.check_leases(result);
+                    }
+                    batch.complete(ticket, result);
+                }
                 None => batch.repeat(ticket),
             };
             match mailbox {

@@ -10,6 +10,7 @@
 mod input;
 pub(super) mod lateness;
 
+use super::budget::Prepaid;
 use super::cluster::Cluster;
 use super::data::{Answer, DataCall};
 use super::keys;
@@ -22,7 +23,7 @@ use crate::api::batch::job::{BatchOptions, Job};
 use crate::api::batch::stopped_as_late;
 use crate::api::command::CommandError;
 use crate::api::list::pages::ListPrinter;
-use crate::api::{send, send_all};
+use crate::api::{send, send_all, send_stderr};
 use crate::network::server::session::{Gone, Output, Stdin};
 use crate::tenants::Tenant;
 use crate::tenants::memory::{Account, ResponseBuffer, SMALL_BYTES, STALL_MAX};
@@ -37,6 +38,7 @@ use paxos_ssh_interface::command::words::line::ParsedCommand;
 use paxos_ssh_interface::command::words::recipe::{LockPlan, Recipe};
 use paxos_ssh_interface::command::words::request::{Format, Verb};
 use paxos_ssh_interface::log::warn;
+use paxos_ssh_interface::recipes::detached::{self, BatchCheck};
 use paxos_ssh_interface::wire::client_request::{LeaseId, Scan};
 use paxos_ssh_interface::wire::error::{Code, Failure, Reason};
 use std::sync::Arc;
@@ -84,6 +86,7 @@ impl Batch<'_> {
         let width = options.window.min(WINDOW_MAX);
         // A line holds a permit from before it is read until its response has been written.
         let window = &Semaphore::new(width);
+        let puts = &BatchCheck::default();
         let input = Input::new(stdin, self.output, options, &budget.requests);
         let lines = stream::unfold(Some(input), |input| async move {
             let mut input = input?;
@@ -98,7 +101,7 @@ impl Batch<'_> {
         });
         let turns = lines.boxed().map(|(line, permit)| async move {
             match line {
-                Ok(line) => (self.begin(line, backlog).await, permit),
+                Ok(line) => (self.begin(line, backlog, puts).await, permit),
                 Err(failure) => (Turn::Fail(failure), permit),
             }
         });
@@ -124,15 +127,23 @@ impl Batch<'_> {
                 };
                 failure = failure.or(reported);
             }
+            puts.end();
             Ok(failure)
         };
-        let ((), failure) = tokio::try_join!(running, writing)?;
+        let warning = async {
+            let cluster = Prepaid(self.cluster, options.timeout);
+            while let Some(warning) = puts.next_warning(&cluster).await {
+                send_stderr(self.output, warning.into()).await?;
+            }
+            Ok(())
+        };
+        let ((), failure, ()) = tokio::try_join!(running, writing, warning)?;
         let failure = failure.or_else(|| self.lateness.is_late().then(stopped_as_late));
         failure.map_or(Ok(0), |failure| Err(failure.into()))
     }
 
     /// Runs a line if it is a read or write, and keeps its response in `backlog`.
-    async fn begin(&self, line: Line, backlog: &Arc<Account>) -> Turn {
+    async fn begin(&self, line: Line, backlog: &Arc<Account>, puts: &BatchCheck) -> Turn {
         let job = &line.0;
         let (data, timeout) = match &job.request {
             Ok(ParsedCommand { verb: Verb::Data(data), timeout, .. })
@@ -145,6 +156,11 @@ impl Batch<'_> {
         let result = self.call(data, timeout).await;
         if let Err(Failure { reason: Some(Reason::Late), .. }) = &result {
             self.lateness.set_late();
+        }
+        if let Ok((answer, _)) = &result
+            && detached::needs_check(&data.client_request)
+        {
+            puts.add(answer);
         }
         let is_large = matches!(result, Ok((_, Some(_))));
         let fits = self.limiter.budget.relayed.has_capacity();

@@ -140,10 +140,10 @@ impl Signers {
         }
     }
 
-    /// Returns the private keys that sign `bundle`, given its root keys. During a root key rotation,
-    /// both the old and the new key sign, because some nodes might trust only one of the two. The
-    /// key that is not the current one is left out if this directory lacks it, so that a revocation
-    /// never has to wait for the rotation.
+    /// Returns the private keys that sign `bundle`, given its root keys. During a root key
+    /// rotation, both the old and the new key sign, because some nodes might trust only one of the
+    /// two. The key that is not the current one is left out if this directory lacks it, so that a
+    /// revocation never has to wait for the rotation.
     pub(crate) fn root_keys(
         &self,
         bundle: &Bundle,

@@ -1,7 +1,7 @@
 //! Runs one command on a node and collects its output, within a deadline and a size limit.
 
 use super::reach::run::CommandOutput;
-use paxos_ssh_client::endpoint::{ChannelEvent, NodeEndpoint};
+use paxos_ssh_client::endpoint::{ChannelEvent, NodeEndpoint, OpenEndpoint};
 use std::time::Duration;
 
 /// The size limit for a response. It is large enough for the status of a thousand members, or for
@@ -15,8 +15,22 @@ pub(crate) async fn run_on_node(
     command: &str,
     limit: Duration,
 ) -> Result<CommandOutput, String> {
-    let open = endpoint.open(endpoint.with_start_time(limit)).await;
-    let open = open.map_err(|error| error.to_string())?;
+    run_on_connection(connect(endpoint, limit).await?, command, limit).await
+}
+
+pub(crate) async fn connect(
+    endpoint: &NodeEndpoint,
+    limit: Duration,
+) -> Result<OpenEndpoint, String> {
+    endpoint.open(endpoint.with_start_time(limit)).await.map_err(|error| error.to_string())
+}
+
+/// Like [`run_on_node`], for a connection that is already open.
+pub(crate) async fn run_on_connection(
+    open: OpenEndpoint,
+    command: &str,
+    limit: Duration,
+) -> Result<CommandOutput, String> {
     let stream = async {
         let stream =
             open.ask(command.as_bytes(), limit).await.map_err(|error| error.to_string())?;

@@ -3,6 +3,7 @@
 //! Nodes are queried concurrently, with a timeout. If a node does not respond, its result is an
 //! error message, and the other results are unaffected.
 
+use super::connections::Connections;
 use crate::desired::NodeSpec;
 use crate::host::node_command::run_on_node;
 use crate::host::reach::run::CommandOutput;
@@ -70,6 +71,8 @@ impl Contact {
 
 /// Sends commands to the nodes of a cluster.
 pub struct NodeClient {
+    /// See [`NodeClient::keeping_connections`].
+    connections: Option<Connections>,
     runtime: tokio::runtime::Runtime,
     cluster: String,
     check: HostCheck,
@@ -111,6 +114,7 @@ impl NodeClient {
         let key = Arc::new(key);
         let certificate = Box::new(certificate);
         Ok(NodeClient {
+            connections: None,
             runtime,
             cluster: cluster.to_owned(),
             check: HostCheck::Authorities {
@@ -125,6 +129,13 @@ impl NodeClient {
     /// This also discards the list of revoked node keys that `new` has loaded.
     pub(crate) fn trusting(mut self, cas: Vec<PublicKey>) -> NodeClient {
         self.check = HostCheck::by(cas);
+        self
+    }
+
+    /// Lets status queries share connections. A response then no longer proves that the node
+    /// accepts a new login.
+    pub(crate) fn keeping_connections(mut self) -> NodeClient {
+        self.connections = Some(Connections::default());
         self
     }
 
@@ -182,13 +193,14 @@ impl NodeClient {
         contacts: &[Contact],
         limit: Duration,
     ) -> BTreeMap<String, NodeResponse> {
-        let query = |node: &Contact| {
-            let name = node.name.clone();
+        let query = async |node: &Contact| {
             let endpoint = self.endpoint(node);
-            async move {
-                let output = run_on_node(&endpoint, "paxos status -o json", limit).await;
-                (name, output.and_then(read_status))
-            }
+            let command = "paxos status -o json";
+            let output = match &self.connections {
+                Some(connections) => connections.run(node, &endpoint, command, limit).await,
+                None => run_on_node(&endpoint, command, limit).await,
+            };
+            (node.name.clone(), output.and_then(read_status))
         };
         let results = self.runtime.block_on(futures::future::join_all(contacts.iter().map(query)));
         let mut responses = BTreeMap::new();

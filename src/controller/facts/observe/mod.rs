@@ -6,6 +6,7 @@
 //! * `starting` reads a node's startup progress from its log output.
 
 pub mod client;
+mod connections;
 pub mod differences;
 pub(crate) mod faults;
 pub mod membership;

@@ -21,7 +21,7 @@ impl MemberArgs {
     /// Builds the deployment options from these flags and the value of `--limit`.
     pub(crate) fn options(&self, limit: Option<&str>) -> DeployOptions {
         let MemberArgs { remove, purge, replace } = self.clone();
-        let members = MemberOptions { remove, purge, replace, is_resumed: false };
+        let members = MemberOptions { remove, purge, replace, ..MemberOptions::default() };
         DeployOptions { limit: limit.map(str::to_owned), members }
     }
 }

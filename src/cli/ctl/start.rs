@@ -6,6 +6,7 @@ use super::reply::Reply;
 use crate::exit;
 use paxos_ssh_controller::apply::deploy::apply;
 use paxos_ssh_controller::facts::cluster::{Cluster, StepCallback};
+use paxos_ssh_controller::facts::found::MemberOptions;
 use paxos_ssh_controller::facts::gather::of_nodes;
 use paxos_ssh_controller::plan::planner::plan_nodes;
 use paxos_ssh_controller::plan::step::{Action, Step};
@@ -19,7 +20,7 @@ use std::collections::BTreeSet;
 pub(crate) fn start(cluster: &Cluster, names: &[String], format: Format) -> Result<Reply, Failure> {
     let nodes: BTreeSet<String> =
         cluster.named_nodes(names)?.into_iter().map(|node| node.name.clone()).collect();
-    let facts = of_nodes(cluster, Default::default())?;
+    let facts = of_nodes(cluster, MemberOptions { ignores_binaries: true, ..Default::default() })?;
     // Plan a deployment of these nodes. Only its `Start` and `Wait` steps are kept below.
     let mut plan = plan_nodes(&cluster.topology, &facts).limited(Some(&nodes));
     let is_new = |step: &Step| matches!(step.action, Action::Form | Action::GiveGenesis);

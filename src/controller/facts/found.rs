@@ -135,7 +135,7 @@ impl NodeFacts {
     }
 }
 
-/// Destructive changes, which an operator must request explicitly.
+/// Destructive changes, which an operator must request explicitly, and the scope of a plan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MemberOptions {
     /// The members to remove. The operator has already deleted them from the inventory.
@@ -147,6 +147,9 @@ pub struct MemberOptions {
     /// Whether this command resumes an earlier run, which may already have made some of these
     /// changes.
     pub is_resumed: bool,
+    /// Whether the command installs no binary. The installed binaries are then not read, and count
+    /// as up to date.
+    pub ignores_binaries: bool,
 }
 
 /// All the observed state that the planner needs.

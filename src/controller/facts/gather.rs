@@ -166,7 +166,7 @@ fn with_bundles_from_log(
         SshTarget::check_all(&cluster.keys_dir, &cluster.ssh_targets())?;
     }
 
-    let results = inspect_hosts(cluster, facts.state.as_ref());
+    let results = inspect_hosts(cluster, &facts);
     let seen = cluster.topology.nodes.iter().zip(&results);
     let seen: Vec<(&NodeSpec, &HostState)> =
         seen.filter_map(|(node, found)| Some((node, found.as_ref().ok()?))).collect();
@@ -208,7 +208,11 @@ fn with_bundles_from_log(
         let statuses = cluster.statuses_via_hosts(state, &Vec::from_iter(running));
         facts.reported = statuses.iter().max_by_key(|it| it.chosen_slot).map(Membership::from);
     }
-    check_binaries(cluster, &mut facts);
+    if facts.options.ignores_binaries {
+        facts.nodes.values_mut().for_each(|found| found.executable = FileState::Same);
+    } else {
+        check_binaries(cluster, &mut facts);
+    }
 
     Ok(facts)
 }
@@ -366,14 +370,12 @@ fn inspect_leaving(
 
 /// Inspects all hosts in parallel. In each result, `files` holds the key files followed by the
 /// settings file.
-fn inspect_hosts(
-    cluster: &Cluster,
-    state: Option<&ClusterState>,
-) -> Vec<Result<HostState, HostError>> {
+fn inspect_hosts(cluster: &Cluster, facts: &Facts) -> Vec<Result<HostState, HostError>> {
     let files = [names::of_trust(), vec![names::SETTINGS.to_owned()]].concat();
     in_parallel(&cluster.topology.nodes, |node| {
-        let executable = cluster.executable(state, node);
-        let executable = (node.layout != Layout::Image).then_some(executable.as_path());
+        let executable = cluster.executable(facts.state.as_ref(), node);
+        let is_compared = node.layout != Layout::Image && !facts.options.ignores_binaries;
+        let executable = is_compared.then_some(executable.as_path());
         let wanted = Wanted { executable, files: &files };
         cluster.host.find(&NodePaths::of(node), &wanted)
     })

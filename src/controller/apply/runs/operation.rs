@@ -262,6 +262,7 @@ impl DeployOptions {
             purge: args.iter().any(|arg| arg == "--purge"),
             replace: list("--replace"),
             is_resumed: true,
+            ..MemberOptions::default()
         };
         DeployOptions { limit: value("--limit").map(str::to_owned), members }
     }
@@ -289,7 +290,8 @@ mod tests {
         };
         let remove = owned(&["n4", "n5"]);
         let replace = owned(&["n2"]);
-        let members = MemberOptions { remove, purge: true, replace, is_resumed: true };
+        let members =
+            MemberOptions { remove, purge: true, replace, is_resumed: true, ..Default::default() };
         let deploy = Deploy(DeployOptions { limit: Some("n*".to_owned()), members });
         check(deploy, "deploy", &["--remove n4,n5", "--replace n2", "--purge", "--limit n*"]);
         let program = "0.1.0-ab";

@@ -187,3 +187,12 @@ pub(super) async fn leased_at(
     });
     Some(items.filter(|item| item.lease.is_some()).map(|item| item.key).collect())
 }
+
+/// Returns true if `range` is known to be empty, so that no put in it can detach a key.
+pub(super) async fn has_no_keys(cluster: &dyn KvClient, range: KeyRange) -> bool {
+    let count = Op::Get(RangeRead::new(range).with_detail(Detail::Count));
+    let request =
+        Request::Txn { txn: Txn::of(vec![count]).into(), consistency: Consistency::Local };
+    let Ok(Response::Txn(result)) = cluster.send(request, TIMEOUT).await else { return false };
+    matches!(result.results.as_deref(), Some([OpResult::Get(found)]) if found.count == 0)
+}

@@ -7,7 +7,7 @@
 
 use super::paced::Paced;
 use super::tracked::{Tracked, repeat_to_finish};
-use super::{KvClient, detached, txn};
+use super::{KvClient, detached, is_transient, txn};
 use crate::command::show::answer::CommandResult;
 use crate::command::show::coordination::item_fields;
 use crate::command::show::escape::printable;
@@ -16,7 +16,7 @@ use crate::command::words::json::{Object, required, usage_error};
 use crate::command::words::operands::{parse_key, parse_value};
 use crate::command::words::txn::{at, encoding_failure};
 use crate::files::encoding::{Decoder, check_start};
-use crate::wire::client_request::{Attach, Item, Op, TXN_OPERATIONS_MAX, Txn};
+use crate::wire::client_request::{Attach, Item, KeyRange, Op, TXN_OPERATIONS_MAX, Txn};
 use crate::wire::error::{Code, Failure};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -243,13 +243,29 @@ impl Import {
         written.map(drop).map_err(|failure| tracked.report(failure, repeat_to_finish))
     }
 
+    /// Checks the write permission for the keys, and returns those that have a lease now.
+    async fn check_keys(&self, cluster: &Paced<'_>) -> Result<Vec<Bytes>, Failure> {
+        let (mut is_permitted, mut are_all_new) = (false, false);
+        // Most imports need no request for each batch.
+        if self.batches().nth(1).is_some()
+            && let Some(range) = range_around(self.keys.keys())
+        {
+            is_permitted = may_write_range(cluster, &range).await?;
+            are_all_new = is_permitted && detached::has_no_keys(cluster, range).await;
+        }
+        let mut leased = Vec::new();
+        if !are_all_new {
+            let checks = self.batches().map(|batch| check_batch(cluster, batch, is_permitted));
+            cluster.run_all(checks, |keys: Vec<Bytes>| leased.extend(keys)).await?;
+        }
+        Ok(leased)
+    }
+
     /// Checks the write permission for all keys, then writes them.
     pub(super) async fn write_keys(&self, cluster: &Tracked<'_>) -> Result<CommandResult, Failure> {
         let cluster = &Paced::new(cluster);
-        let mut leased: Vec<Bytes> = Vec::new();
-        let checks = self.batches().map(|batch| check_batch(cluster, batch));
-        let checked = cluster.run_all(checks, |keys: Vec<Bytes>| leased.extend(keys)).await;
-        checked.map_err(|failure| with_progress(failure, 0, self.keys.len()))?;
+        let checked = self.check_keys(cluster).await;
+        let leased = checked.map_err(|failure| with_progress(failure, 0, self.keys.len()))?;
 
         let mut written = 0;
         let mut revision = None;
@@ -288,11 +304,39 @@ pub(super) fn put(key: Bytes, value: Bytes) -> Op {
     Op::Put { key, value: Some(value), lease: Attach::None, previous: false }
 }
 
-/// Checks the write permission for the keys, and returns those that have a lease now.
-async fn check_batch(cluster: &dyn KvClient, batch: Batch) -> Result<Vec<Bytes>, Failure> {
+/// Returns the smallest range that contains all of the `sorted` keys, if there are several.
+pub(super) fn range_around<'a>(
+    mut sorted: impl DoubleEndedIterator<Item = &'a Bytes>,
+) -> Option<KeyRange> {
+    let first = sorted.next()?.clone();
+    let end = [sorted.next_back()?, &[0][..]].concat();
+    Some(KeyRange::Between(first, end.into()))
+}
+
+/// Returns whether the user may write every key in `range`. If not, the user may still write the
+/// keys that a command needs, so the caller must check them one by one.
+pub(super) async fn may_write_range(
+    cluster: &dyn KvClient,
+    range: &KeyRange,
+) -> Result<bool, Failure> {
+    let delete = Op::Delete { keys: range.clone(), previous: false };
+    match txn(cluster, Txn::permission_check(range.start().clone(), vec![delete])).await {
+        Err(failure) if is_transient(&failure) => Err(failure),
+        checked => Ok(checked.is_ok()),
+    }
+}
+
+/// Returns the keys that have a lease now. Checks the write permission unless `is_permitted`.
+async fn check_batch(
+    cluster: &dyn KvClient,
+    batch: Batch,
+    is_permitted: bool,
+) -> Result<Vec<Bytes>, Failure> {
     let keys: Vec<Bytes> = batch.into_iter().map(|(key, _)| key).collect();
-    let puts = keys.iter().map(|key| put(key.clone(), Bytes::new())).collect();
-    txn(cluster, Txn::permission_check(keys[0].clone(), puts)).await?;
+    if !is_permitted {
+        let puts = keys.iter().map(|key| put(key.clone(), Bytes::new())).collect();
+        txn(cluster, Txn::permission_check(keys[0].clone(), puts)).await?;
+    }
     let now = keys.into_iter().map(|key| (key, None)).collect();
     Ok(detached::leased_at(cluster, now).await.unwrap_or_default())
 }

@@ -4,7 +4,7 @@
 use super::command::Console;
 use super::history::page;
 use super::paced::Paced;
-use super::transfer::{export_lines, with_progress};
+use super::transfer::{export_lines, may_write_range, range_around, with_progress};
 use super::{KvClient, txn};
 use crate::command::show::answer::CommandResult;
 use crate::command::show::escape::printable;
@@ -88,7 +88,10 @@ pub(super) async fn run(
     }
 
     // Several transactions are not atomic, so check all permissions before the first write.
-    if parts.len() > 1 {
+    if parts.len() > 1
+        && let Some(range) = range_around(parts.iter().flat_map(|it| &it.0).map(|(key, _)| key))
+        && !may_write_range(cluster, &range).await?
+    {
         let checks: Vec<_> = parts.iter().map(|part| check_permissions(cluster, part)).collect();
         cluster.run_all(checks.into_iter(), drop).await?;
     }
@@ -195,6 +198,11 @@ async fn write(
     mut part: Part,
     skips_changed: bool,
 ) -> Result<Written, Failure> {
+    // Conflicts are rare, so the first attempt leaves out the reads that would identify them.
+    let result = txn(cluster, part.txn_without_reads()).await?;
+    if result.succeeded {
+        return Ok(Written { part, skipped: 0, revision: Some(result.revision) });
+    }
     let mut skipped = 0;
     while !part.0.is_empty() {
         let result = txn(cluster, part.txn()).await?;

@@ -209,6 +209,35 @@ fn an_import_checks_its_permissions_without_writing_to_the_log() {
     assert!(slots < TRANSACTIONS + 10, "{slots} slots");
 }
 
+/// The keys need several transactions, and lie under prefixes that are not adjacent.
+#[test]
+fn a_long_import_or_undo_needs_the_permission_for_exactly_its_keys() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    cluster.keys(&["issue", "app", "--role", "read,write:a/,write:c/"]).expect(0);
+    let app = "paxos -F keys/people/app.ssh_config";
+    let lines = |prefixes: &str| {
+        format!(r#"for p in {prefixes}; do seq -f '{{"key":"'$p'/%g","value":"v"}}' 200; done"#)
+    };
+    let count = || sh(&cluster, "paxos list '' --count").expect(0).stdout();
+
+    sh(&cluster, &format!("{} | {app} import", lines("a b c"))).expect(exit::DENIED);
+    assert_eq!(count(), "0\n");
+    sh(&cluster, &format!("{} | {app} import", lines("a c"))).expect(0);
+    assert_eq!(count(), "400\n");
+
+    let undo_deletion_of_all_keys = || {
+        let deletes = "printf 'then delete --prefix %s\\n' a/ b/ c/ | paxos txn --json";
+        let deleted = sh(&cluster, deletes);
+        sh(&cluster, &format!("{app} undo {} --yes", deleted.expect(0).json()["revision"]))
+    };
+    undo_deletion_of_all_keys().expect(0);
+    assert_eq!(count(), "400\n");
+    sh(&cluster, "paxos put b/1 v").expect(0);
+    undo_deletion_of_all_keys().expect(exit::DENIED);
+    assert_eq!(count(), "0\n");
+}
+
 fn a_value_may_be_as_large_as_the_limit(cluster: &Cluster, node: &str) {
     const VALUE_BYTES_MAX: usize = 3 << 19;
     let large = vec![0xFF; VALUE_BYTES_MAX];

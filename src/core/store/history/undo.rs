@@ -219,9 +219,7 @@ pub struct Part(pub Vec<(Bytes, Step)>);
 
 impl Part {
     /// Builds a transaction that writes all keys if none has changed since the plan was made.
-    /// Otherwise the transaction reads their revisions, so that `remove_changed` can find the
-    /// changed keys.
-    pub fn txn(&self) -> Txn {
+    pub fn txn_without_reads(&self) -> Txn {
         let compare = |(key, step): &(Bytes, Step)| match step.present {
             Some((revision, _)) => Compare::revision(key, revision),
             None => Compare::absent(key),
@@ -234,22 +232,21 @@ impl Part {
             }
             None => Op::delete(key),
         };
-        let read = |(key, _): &(Bytes, Step)| {
-            Op::Get(RangeRead {
-                detail: Detail::Keys,
-                ..RangeRead::new(KeyRange::Key(key.clone()))
-            })
-        };
         let compares = if planted!(UndoWithoutCompare) {
             Vec::new()
         } else {
             self.0.iter().map(compare).collect()
         };
-        Txn {
-            compares,
-            then: self.0.iter().map(write).collect(),
-            otherwise: self.0.iter().map(read).collect(),
-        }
+        Txn { compares, ..Txn::of(self.0.iter().map(write).collect()) }
+    }
+
+    /// Like `txn_without_reads`, but if a key has changed, the transaction reads the revisions of
+    /// all keys, so that `remove_changed` can find the changed ones.
+    pub fn txn(&self) -> Txn {
+        let read = |(key, _): &(Bytes, Step)| {
+            Op::Get(RangeRead::new(KeyRange::Key(key.clone())).with_detail(Detail::Keys))
+        };
+        Txn { otherwise: self.0.iter().map(read).collect(), ..self.txn_without_reads() }
     }
 
     /// Removes and returns the keys that have changed, according to the results of a failed

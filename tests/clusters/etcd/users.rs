@@ -86,6 +86,31 @@ fn a_user_has_only_the_permissions_that_both_its_entry_and_the_sidecar_have() {
     });
 }
 
+/// Requests that arrive together share a check of the permissions, so the denied watch takes each
+/// position in turn.
+#[test]
+fn of_many_watches_that_are_created_at_once_only_the_forbidden_one_is_rejected() {
+    let _permit = permit::ordinary();
+    let cluster = one_node();
+    let sidecar = start_sidecar(&cluster, &[]);
+    block_on(async {
+        let bob = connect(&cluster, &sidecar.address, "bob").await.unwrap();
+        for forbidden in [None, Some(1), Some(2), Some(128), Some(129), Some(300)] {
+            let request = |watch_id| {
+                let key = if forbidden == Some(watch_id) { "app/a/k" } else { "app/b/k" };
+                create_request(WatchCreate { watch_id, ..changes_of(key) })
+            };
+            let mut stream = GrpcStream::open(&bob, Method::Watch, &request(1)).await;
+            (2..=300).for_each(|id| stream.send(&request(id)));
+            for id in 1..=300 {
+                let response: WatchResponse = stream.next().await;
+                assert_eq!(response.canceled, forbidden == Some(id), "{id}: {response:?}");
+                assert!(response.created && (response.canceled || response.watch_id == id));
+            }
+        }
+    });
+}
+
 async fn check_reads_and_maintenance(bob: &Client, greedy: &Client) {
     // This range is the prefix `app/`, of which Bob may read only a part.
     let (key, range_end) = (bytes::Bytes::from("app/"), bytes::Bytes::from("app0"));

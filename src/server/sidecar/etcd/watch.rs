@@ -23,12 +23,12 @@ use crate::etcd::messages::{Header, WatchCreate, WatchRequest, WatchResponse};
 use crate::etcd::status::{Status, UNAVAILABLE};
 use crate::tenants::Resource;
 use bytes::Bytes;
-use futures::future::{Abortable, BoxFuture};
+use futures::future::{Abortable, BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
 use paxos_ssh_core::store::events::{Events, Position};
 use paxos_ssh_core::store::range::{Detail, KeyRange, RangeRead};
 use paxos_ssh_core::store::request::{Consistency, Request};
-use paxos_ssh_core::store::txn::{Op, Txn};
+use paxos_ssh_core::store::txn::{Op, TXN_OPERATIONS_MAX, Txn};
 use paxos_ssh_interface::recipes::origin::Origin;
 use paxos_ssh_interface::wire::error::{Code, Failure};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -118,7 +118,7 @@ pub(super) async fn serve(
                 input.next().await
             }, if is_open => {
                 match next? {
-                    Some(request) => Box::pin(stream.request(request, input)).await?,
+                    Some(request) => is_open = Box::pin(stream.requests(request, input)).await?,
                     // The client has closed its sending side, but its watches continue. A JSON
                     // client typically does this right after it has sent its request.
                     None => is_open = false,
@@ -135,15 +135,53 @@ impl Stream<'_> {
         WatchResponse { header: self.etcd.header_at(revision), watch_id, ..Default::default() }
     }
 
-    async fn request(&mut self, request: WatchRequest, input: &Input) -> Result<(), Status> {
-        if let Some(plan) = request.create_request {
-            let created = self.create(plan, input).await?;
+    /// Handles `first` and the requests that have already arrived behind it. Consecutive requests
+    /// to create a watch share one check of the permissions, which is a round trip to a node.
+    /// Returns whether the client may send more requests.
+    async fn requests(&mut self, first: WatchRequest, input: &mut Input) -> Result<bool, Status> {
+        let mut plans = Vec::new();
+        // The first input that is not in `plans`, if it has arrived.
+        let mut next = Some(Ok(Some(first)));
+        while let Some(Ok(Some(request))) = &mut next
+            && let Some(plan) = request.create_request.take()
+        {
+            next = None;
+            match take_keys(plan) {
+                Ok(keys_and_plan) => plans.push(keys_and_plan),
+                Err(status) => {
+                    next = Some(Err(status));
+                    break;
+                }
+            }
+            if plans.len() < TXN_OPERATIONS_MAX {
+                next = input.next().now_or_never();
+            }
+        }
+
+        let mut checked_at = None;
+        if plans.len() > 1 {
+            let ranges = plans.iter().map(|(keys, _)| keys.clone());
+            // After a failure, each watch is checked by itself, to find those that it concerns.
+            checked_at = check_permission(self.etcd, ranges).await.ok();
+        }
+        for (keys, plan) in plans {
+            let created = self.create(keys, plan, checked_at, input).await?;
             let (id, revision) = created.clone().unwrap_or((NO_WATCH, self.etcd.revision()));
             let canceled = created.is_err();
             let cancel_reason = created.err().unwrap_or_default();
             let message = self.message(id, revision);
             self.sink.send(&WatchResponse { created: true, canceled, cancel_reason, ..message })?;
-        } else if let Some(cancel) = request.cancel_request {
+        }
+        match next.transpose()? {
+            Some(Some(request)) => self.cancel_or_report(request).await.map(|()| true),
+            // The client has closed its sending side.
+            Some(None) => Ok(false),
+            None => Ok(true),
+        }
+    }
+
+    async fn cancel_or_report(&mut self, request: WatchRequest) -> Result<(), Status> {
+        if let Some(cancel) = request.cancel_request {
             if self.remove(cancel.watch_id) {
                 let message = self.message(cancel.watch_id, self.etcd.revision());
                 self.sink.send(&WatchResponse { canceled: true, ..message })?;
@@ -162,20 +200,23 @@ impl Stream<'_> {
     }
 
     /// Creates a watch, and returns its id and the current revision. The inner error rejects only
-    /// this watch; the outer error closes the stream.
+    /// this watch; the outer error closes the stream. `checked_at` is the result of
+    /// [`check_permission`], if the keys have already passed it.
     async fn create(
         &mut self,
-        mut plan: WatchCreate,
+        keys: KeyRange,
+        plan: WatchCreate,
+        checked_at: Option<u64>,
         input: &Input,
     ) -> Result<Result<(i64, u64), String>, Status> {
-        // Copy the keys, so that they do not keep the whole request buffer alive.
-        let [key, end] = [&mut plan.key, &mut plan.range_end]
-            .map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
-        let charge = input.account().charge(WATCH_BYTES + key.len() + end.len());
-        // As in etcd, an empty key stands for the smallest key, a single zero byte.
-        let keys = key_range(if key.is_empty() { Bytes::from_static(&[0]) } else { key }, end)?;
+        let end_bytes = if let KeyRange::Between(_, end) = &keys { end.len() } else { 0 };
+        let charge = input.account().charge(WATCH_BYTES + keys.start().len() + end_bytes);
+        let checked = match checked_at {
+            Some(revision) => Ok(revision),
+            None => check_permission(self.etcd, [keys.clone()]).await,
+        };
         // A temporary error closes the stream, so that the client retries. Others reject the watch.
-        let revision = match check_permission(self.etcd, keys.clone()).await {
+        let revision = match checked {
             Ok(revision) => revision,
             Err(failure) => match Status::from(failure) {
                 status if status.code == UNAVAILABLE => return Err(status),
@@ -384,14 +425,27 @@ impl Stream<'_> {
     }
 }
 
-/// Checks that the user may read `keys`, and returns the current revision.
+/// Moves the keys out of a request to create a watch.
+fn take_keys(mut plan: WatchCreate) -> Result<(KeyRange, WatchCreate), Status> {
+    // Copy the keys, so that they do not keep the whole request buffer alive.
+    let [key, end] =
+        [&mut plan.key, &mut plan.range_end].map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
+    // As in etcd, an empty key stands for the smallest key, a single zero byte.
+    let key = if key.is_empty() { Bytes::from_static(&[0]) } else { key };
+    Ok((key_range(key, end)?, plan))
+}
+
+/// Checks that the user may read all `ranges`, and returns the current revision.
 ///
-/// The check is a transaction that has no conditions, and a read of `keys` in its "else" branch.
+/// The check is a transaction that has no conditions, and reads the ranges in its "else" branch.
 /// That branch never runs, so no keys are read. But the node checks the permissions for both
 /// branches.
-async fn check_permission(etcd: &Etcd, keys: KeyRange) -> Result<u64, Failure> {
-    let read = RangeRead::new(keys).with_detail(Detail::Count);
-    let check = Txn { otherwise: vec![Op::Get(read)], ..Txn::default() };
+async fn check_permission(
+    etcd: &Etcd,
+    ranges: impl IntoIterator<Item = KeyRange>,
+) -> Result<u64, Failure> {
+    let read = |keys| Op::Get(RangeRead::new(keys).with_detail(Detail::Count));
+    let check = Txn { otherwise: ranges.into_iter().map(read).collect(), ..Txn::default() };
     Ok(etcd.run(Arc::new(check), Consistency::Local).await?.revision)
 }
 
@@ -407,7 +461,7 @@ async fn check_permission(etcd: &Etcd, keys: KeyRange) -> Result<u64, Failure> {
 async fn status_after_denial(etcd: &Etcd, ranges: Vec<KeyRange>) -> Status {
     for keys in ranges {
         let is_denied = !etcd.is_key_rejected()
-            && check_permission(etcd, keys).await.is_err_and(|it| it.code == Code::Denied);
+            && check_permission(etcd, [keys]).await.is_err_and(|it| it.code == Code::Denied);
         if !is_denied {
             return Status::NOT_SERVED;
         }

@@ -143,9 +143,10 @@ impl<S: ReadEngine> View<S> {
                 Ok(found.items.pop().map_or(Response::Missing, value))
             }
             Request::List(scan) => self.list_page(scan, meter),
-            Request::Txn { txn, .. } => self.txn(txn, outcome, meter).map(Response::Txn),
+            Request::Txn { txn, .. } => self.txn(txn, None, outcome, meter).map(Response::Txn),
             Request::Contend { contender, .. } => {
-                self.txn(&contender.join(), outcome, meter).map(Response::Txn)
+                let lock = Some(contender.name());
+                self.txn(&contender.join(), lock, outcome, meter).map(Response::Txn)
             }
             Request::DeleteRange(_) => Ok(self.deleted(outcome)),
             Request::ShowLease { id, keys } => {
@@ -360,10 +361,12 @@ impl<S: ReadEngine> View<S> {
     }
 
     /// Computes a transaction's results. `outcome` is set if the transaction has been applied, and
-    /// is `None` for a read-only transaction, which is evaluated on the current state.
+    /// is `None` for a read-only transaction, which is evaluated on the current state. `lock` is
+    /// the name of the lock if the transaction is that of a [`Request::Contend`].
     fn txn(
         &self,
         txn: &Txn,
+        lock: Option<&[u8]>,
         outcome: Option<TxnOutcome>,
         meter: &Meter<'_>,
     ) -> Result<TxnResult, Refusal> {
@@ -374,8 +377,8 @@ impl<S: ReadEngine> View<S> {
         };
         let before = if wrote { revision.saturating_sub(1) } else { revision };
         let is_in_history = before + 1 >= self.history().first() && revision <= self.revision();
-        let replayed =
-            is_in_history.then(|| Replay::new(self, before, wrote, meter).run(txn).ok()).flatten();
+        let replay = || Replay { lock, ..Replay::new(self, before, wrote, meter) }.run(txn).ok();
+        let replayed = is_in_history.then(replay).flatten();
         Ok(TxnResult { succeeded, revision, results: replayed.map(|(_, results)| results) })
     }
 }
@@ -393,13 +396,16 @@ struct Replay<'a, S> {
     /// Whether the transaction created a revision. If not, the changes that follow `before` in the
     /// history belong to another write, and must not be replayed.
     wrote: bool,
+    /// The name of the lock that the transaction contends for. Its read of a prefix then needs only
+    /// the keys of the lock's queue.
+    lock: Option<&'a [u8]>,
 }
 
 impl<'a, S: ReadEngine> Replay<'a, S> {
     fn new(view: &'a View<S>, revision: u64, wrote: bool, meter: &'a Meter<'a>) -> Replay<'a, S> {
         let before = Past::at(view, revision, meter);
         let now = Past::at(view, revision, meter);
-        Replay { view, meter, before, now, budget: RESPONSE_BYTES_MAX, wrote }
+        Replay { view, meter, before, now, budget: RESPONSE_BYTES_MAX, wrote, lock: None }
     }
 
     fn run(&mut self, txn: &Txn) -> Result<(bool, Vec<OpResult>), Refusal> {
@@ -452,6 +458,9 @@ impl<'a, S: ReadEngine> Replay<'a, S> {
             }
             Op::Get(read) => OpResult::Get(match read.revision {
                 None if planted!(TxnReadsMissItsWrites) => self.before.read(read, &mut self.budget),
+                None if let (Some(name), KeyRange::Prefix(_)) = (self.lock, &read.keys) => {
+                    self.now.read_queue(name, read, &mut self.budget)
+                }
                 None => self.now.read(read, &mut self.budget),
                 Some(revision) => {
                     self.view.check_revision(revision)?;

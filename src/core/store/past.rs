@@ -9,7 +9,8 @@
 use super::cost::{Meter, work_of_row};
 use super::engine::{ReadEngine, Row, Space};
 use super::history::KeyChange;
-use super::leases::scope::Scope;
+use super::leases::{self, scope::Scope};
+use super::locks::queue_of;
 use super::range::{Detail, Item, Items, KeyRange, RangeRead, SortBy};
 use super::rows::split_key_value;
 use super::txn::compares::Keys;
@@ -25,6 +26,9 @@ use std::ops::Bound;
 /// the newly added keys reaches `SPARE_KEY_BYTES`.
 const SPARE_ITEMS: usize = 64;
 const SPARE_KEY_BYTES: usize = 4 << 20;
+
+/// A key with more later changes than this is found sooner by scanning the history forwards.
+const STEPS_BACK_MAX: usize = 32;
 
 /// The state of the keys at a past revision. `step` adds the changes of the following revision one
 /// at a time, so the state can also represent a point in the middle of a transaction.
@@ -105,19 +109,50 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         Items { items, count, more }
     }
 
+    /// Executes a contender's `read` of the keys under the lock `name`, but may leave out the keys
+    /// that are not in the lock's queue. All keys of the queue have leases, so this scans the keys
+    /// with leases instead, if they are fewer.
+    pub(super) fn read_queue(&self, name: &[u8], read: &RangeRead, budget: &mut usize) -> Items {
+        let rows = self.view.rows();
+        if count_now(self.view, read) <= leases::attached_count(rows) {
+            return self.read(read, budget);
+        }
+        let mut selection = Selection::new(read, *budget);
+        let mut offer = |key: &[u8], row: &Row| {
+            let lease = split_key_value(row).0.lease;
+            if lease.and_then(|lease| queue_of(key, lease)) == Some(name) && self.has(key, row) {
+                selection.offer(key, row);
+            }
+        };
+        leases::each_attached(rows, |key| {
+            if read.keys.contains(key)
+                && let Some(row) = rows.shared(Space::Keys, key)
+            {
+                offer(key, &row);
+            }
+            self.meter.allows(work_of_row(key.len()))
+        });
+        for change in self.later(read) {
+            change.before.iter().for_each(|row| offer(&change.key, row));
+        }
+        let (items, more) = selection.finish(budget);
+        Items { items, count: self.count(read), more }
+    }
+
     /// Reads one key as it was at the requested revision. If the key has not changed since then,
-    /// the current row is the result. Otherwise the history is scanned up to the key's first later
-    /// change, which holds the old row.
+    /// the current row is the result. Otherwise the key's first later change holds the old row.
     fn read_key(&self, key: &[u8], read: &RangeRead, budget: &mut usize) -> Items {
         let mut current = None;
         self.view.rows().scan(Space::Keys, Bound::Included(key), |found, row| {
             current = (found == key).then(|| Row::clone(row));
             false
         });
-        let is_unchanged = current
-            .as_ref()
-            .is_some_and(|row| split_key_value(row).0.mod_revision <= self.revision);
-        let change = if is_unchanged { None } else { self.later(read).next() };
+        let change = match current.as_ref().map(|row| split_key_value(row).0.mod_revision) {
+            Some(written) if written <= self.revision => None,
+            written => written
+                .and_then(|written| self.follow_rows_back(key, written))
+                .or_else(|| self.later(read).next()),
+        };
         let row = match change {
             Some(_) if planted!(PastShowsOnlyUnchanged) => None,
             Some(change) => change.before.as_ref(),
@@ -134,6 +169,24 @@ impl<'a, S: ReadEngine> Past<'a, S> {
         }
         let (items, more) = selection.finish(budget);
         Items { items, count, more }
+    }
+
+    /// Finds the first later change of a key whose current row was `written` at a later revision.
+    /// Each replaced row tells the revision of the change before it, so other changes are skipped.
+    /// Returns `None` if the key was created in the meantime, or has changed too often.
+    fn follow_rows_back(&self, key: &[u8], mut written: u64) -> Option<&'a KeyChange> {
+        let history = self.view.history();
+        for _ in 0..STEPS_BACK_MAX {
+            let later = history.from(history.index_of(written).max(self.index));
+            let change = later
+                .take_while(|it| it.revision == written && self.meter.allows(1))
+                .find(|it| *it.key == *key)?;
+            written = split_key_value(change.before.as_ref()?).0.mod_revision;
+            if written <= self.revision {
+                return Some(change);
+            }
+        }
+        None
     }
 
     /// Returns the row that `change` replaced, provided that this row already existed at the point

@@ -6,6 +6,7 @@ mod digests;
 mod engines;
 mod keys;
 mod model;
+mod past;
 mod request_ids;
 mod sessions;
 

@@ -280,6 +280,19 @@ pub(super) fn key_count(engine: &impl ReadEngine, id: LeaseId) -> u64 {
     engine.count_between(Space::Meta, &start, Some(&end))
 }
 
+/// Returns the number of keys that are attached to any lease.
+pub(super) fn attached_count(engine: &impl ReadEngine) -> u64 {
+    engine.count_between(Space::Meta, &[ATTACHED], Some(&[ATTACHED + 1]))
+}
+
+/// Calls `visit` for each key that is attached to a lease, until it returns false.
+pub(super) fn each_attached(engine: &impl ReadEngine, mut visit: impl FnMut(&[u8]) -> bool) {
+    engine.scan(Space::Meta, Bound::Included(&[ATTACHED][..]), |row_key, _| {
+        let [ATTACHED, id_and_key @ ..] = row_key else { return false };
+        visit(&id_and_key[size_of::<LeaseId>()..])
+    });
+}
+
 /// Returns the lease that `key` is attached to.
 pub(super) fn of_key(engine: &impl ReadEngine, key: &[u8]) -> Option<LeaseId> {
     engine.peek(Space::Keys, key, |row| split_key_value(row).0.lease).flatten()

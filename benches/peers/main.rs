@@ -3,14 +3,15 @@
 //! `scripts/peers` downloads the other systems and starts this benchmark. Each system has three
 //! nodes with default settings, which sync every write to disk. Each client has one connection
 //! unless its row states otherwise. All systems get the same values, keys, clients and request
-//! loop. All nodes keep running, and are idle while another system is measured. The first run is an
-//! uncounted warm-up for ZooKeeper's JIT compiler. The table shows the median and range of the
-//! remaining runs. Ratios are computed within each run.
+//! loop. All nodes keep running, and are idle while another system is measured. Each system is
+//! first warmed up until its rate stops rising, because ZooKeeper's JIT compiler needs over a
+//! minute. Many short runs follow, so that a change in the machine's speed affects all systems
+//! alike. The table shows the median and range of the runs. Ratios are computed within each run.
 //!
 //! | variable | default | meaning |
 //! |---|---|---|
-//! | `PAXOS_BENCH_SECONDS` | 5 | how long each row is measured in a run |
-//! | `PAXOS_BENCH_RUNS` | 5 | the number of counted runs |
+//! | `PAXOS_BENCH_SECONDS` | 1 | how long each row is measured in a run |
+//! | `PAXOS_BENCH_RUNS` | 12 | the number of runs |
 //! | `PAXOS_BENCH_PART` | | `keys`, `coordination` or `etcd`, for one of the three tables |
 //! | `PAXOS_BENCH_ETCD` | | the path of the `etcd` binary |
 //! | `PAXOS_BENCH_ZOOKEEPER` | | the class path of ZooKeeper |
@@ -61,6 +62,13 @@ const SYSTEMS: [(&str, System); 4] = [
 
 /// How often a workload is tried on another system, so that one stall does not end a long run.
 const PEER_ATTEMPTS_MAX: usize = 3;
+
+/// The warm-up measures the rate for periods of this length. It ends after `WARM_PERIODS_FLAT`
+/// periods in a row in which the rate has not exceeded its best value by the factor `WARM_RISE`.
+const WARM_PERIOD: Duration = Duration::from_secs(5);
+const WARM_PERIODS_FLAT: usize = 4;
+const WARM_PERIODS_MAX: usize = 40;
+const WARM_RISE: f64 = 1.05;
 
 /// A workload: (request kind, tasks, connections).
 type Work = (Kind, usize, usize);
@@ -120,8 +128,8 @@ fn main() {
     let variable = |name: &str| {
         std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set; start scripts/peers"))
     };
-    let length = Duration::from_secs(from_environment("PAXOS_BENCH_SECONDS", 5));
-    let runs = from_environment("PAXOS_BENCH_RUNS", 5).max(1);
+    let length = Duration::from_secs(from_environment("PAXOS_BENCH_SECONDS", 1));
+    let runs = from_environment("PAXOS_BENCH_RUNS", 12).max(1);
     let part = std::env::var("PAXOS_BENCH_PART").unwrap_or_default();
     let is_wanted = |name: &str| part.is_empty() || part == name;
     if let Some(program) = std::env::var_os("PAXOS_BENCH_EARLIER") {
@@ -189,22 +197,45 @@ impl Bench {
     async fn run(&self, runs: u64) -> [Runs; WORKS.len()] {
         self.fill().await;
         let mut measured: [Runs; WORKS.len()] = Default::default();
-        for run in 0..=runs {
+        for (name, system) in SYSTEMS {
+            if !matches!(system, System::Floor) {
+                self.warm_up(name, system, Kind::Put).await;
+                self.warm_up(name, system, Kind::Get).await;
+            }
+        }
+        for run in 1..=runs {
             for (runs, work @ (kind, tasks, connections)) in measured.iter_mut().zip(WORKS) {
                 for ((name, system), rows) in SYSTEMS.into_iter().zip(runs) {
                     let Some(row) = self.valid_row(system, work).await else { continue };
-                    let counts = if run == 0 { "warm-up".to_owned() } else { format!("run {run}") };
                     eprintln!(
-                        "{counts}: {kind:?}, {tasks} tasks on {connections}, {name}: {:.0} per \
+                        "run {run}: {kind:?}, {tasks} tasks on {connections}, {name}: {:.0} per \
                          second, p50 {:.2} ms, p99 {:.2} ms, {:.0} µs of CPU, {} failed",
                         row.per_second, row.p50_ms, row.p99_ms, row.cpu_micros, row.failed
                     );
                     assert!(is_valid(&row), "{name} failed requests, or completed none");
-                    rows.extend((run > 0).then_some(row));
+                    rows.push(row);
                 }
             }
         }
         measured
+    }
+
+    /// Sends requests from 64 clients until the rate has stopped rising.
+    async fn warm_up(&self, name: &str, system: System, kind: Kind) {
+        let (mut best, mut flat_periods) = (0.0, 0);
+        for _ in 0..WARM_PERIODS_MAX {
+            let row = self.row(system, (kind, 64, 64), WARM_PERIOD).await;
+            let rate = row.map_or(0.0, |row| row.per_second);
+            eprintln!("warm-up: {kind:?}, {name}: {rate:.0} per second");
+            if rate > best * WARM_RISE {
+                (best, flat_periods) = (rate, 0);
+            } else {
+                flat_periods += 1;
+            }
+            if flat_periods == WARM_PERIODS_FLAT {
+                return;
+            }
+        }
     }
 
     /// Writes every key once in each system.
@@ -220,20 +251,21 @@ impl Bench {
     /// or fails requests on a small machine. This project gets only one attempt.
     async fn valid_row(&self, system: System, work: Work) -> Option<Row> {
         for _ in 1..PEER_ATTEMPTS_MAX {
-            let row = self.row(system, work).await?;
+            let row = self.row(system, work, self.length).await?;
             if is_valid(&row) || matches!(system, System::This) {
                 return Some(row);
             }
             eprintln!("repeating a measurement in which requests failed or none completed");
             tokio::task::block_in_place(|| [&self.etcd, &self.zookeeper].map(Peer::wait));
         }
-        self.row(system, work).await
+        self.row(system, work, self.length).await
     }
 
     /// Measures one workload. Returns `None` for the `floor` baseline with shared connections,
     /// because it has no request IDs to match responses with.
-    async fn row(&self, system: System, (kind, tasks, connections): Work) -> Option<Row> {
-        let (is_shared, length) = (tasks > connections, self.length);
+    async fn row(&self, system: System, work: Work, length: Duration) -> Option<Row> {
+        let (kind, tasks, connections) = work;
+        let is_shared = tasks > connections;
         Some(match system {
             System::Etcd if is_shared => {
                 let open = open(&self.etcd, connections, EtcdClient::connect).await;
@@ -258,7 +290,7 @@ impl Bench {
                 let open = open(&self.floor, connections, FloorClient::connect).await;
                 measure(open, kind, &self.floor.pids(), length).await
             }
-            System::This => our_row(&self.cluster, (kind, tasks, connections), length).await,
+            System::This => our_row(&self.cluster, work, length).await,
         })
     }
 }

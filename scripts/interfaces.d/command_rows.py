@@ -16,7 +16,7 @@ from fixtures.cluster import COMMAND_SECONDS, wait_until
 from fixtures.programs import ROOT
 from rows import (BASELINE, Calls, Data, Row, Run, deletes, expect, expect_stored, for_each,
                   prints, reads, writes)
-from systems import TXN_KEYS, Etcd, Paxos, System, chunks
+from systems import TXN_KEYS, Etcd, Paxos, System
 
 CURL = ["curl", "--disable", "--silent", "--show-error", "--fail", "--noproxy", "*"]
 LEASE_SECONDS = 3600
@@ -183,13 +183,10 @@ def prefix_rows(run: Commands, etcd: Etcd, data: Data) -> Iterator[Row]:
         **run.etcdctl("del", "--prefix", prefix), **run.paxos("delete", "--prefix", prefix),
         **run.curl("DELETE", f"kv/?prefix={prefix}")})
 
-    def send_transactions() -> None:
-        for chunk in chunks(data.items):
-            etcd.client.put_all(chunk)
-
-    # etcd has neither import nor undo. The baseline is `etcdctl txn` if one transaction is enough.
-    etcd_import = {
-        BASELINE: run.etcdctl_txn(data)[BASELINE] if count <= TXN_KEYS else send_transactions}
+    # etcd has neither import nor undo. The baseline is `etcdctl txn` if one transaction is enough,
+    # and otherwise eight transactions at a time, as many as `import` sends.
+    etcd_import = {BASELINE: run.etcdctl_txn(data)[BASELINE] if count <= TXN_KEYS
+                   else lambda: etcd.load(data.items)}
     lines = data.export()
     transactions = [f"txn '{text}'" for text in data.transactions()]
     yield writes(f"import {keys}", data, {

@@ -64,6 +64,16 @@ class EtcdClient:
     def grant(self, seconds: int) -> int:
         return int(self.leases.LeaseGrant(rpc.LeaseGrantRequest(TTL=seconds), TIMEOUT_SECONDS).ID)
 
+    def open_watches(self, count: int) -> int:
+        """Creates watches on one stream, and returns how many of them were confirmed."""
+        requests = [rpc.WatchRequest(create_request={"key": b"idle/%d" % number})
+                    for number in range(count)]
+        stream = self.watches.Watch(iter(requests), TIMEOUT_SECONDS)
+        try:
+            return sum(not response.canceled for _, response in zip(requests, stream))
+        finally:
+            stream.cancel()
+
     @contextlib.contextmanager
     def leased_key(self, key: str) -> Iterator[None]:
         """Holds a key under a new lease, which is the least that a lock in etcd requires."""

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from command_rows import command_rows, http_rows
 from fixtures.programs import find_programs
+from growth_rows import growth_rows
 from operation_rows import operation_rows
 from python_rows import asyncio_rows, thread_rows
 from rows import BASELINE, Row, Run
@@ -18,8 +19,10 @@ from systems import Etcd, Paxos, System
 
 # Each group gets new clusters, so that it is not slowed down by the writes of earlier groups.
 GROUPS = {"command": command_rows, "http": http_rows, "threads": thread_rows,
-          "asyncio": asyncio_rows, "operation": operation_rows}
+          "asyncio": asyncio_rows, "growth": growth_rows, "operation": operation_rows}
 ERROR_CHARACTERS_SHOWN = 300
+# Twice the speed of etcd.
+GOAL = 0.5
 
 
 class Timing(NamedTuple):
@@ -53,6 +56,23 @@ class Report:
         for row, interface, ours, etcd in self.timings:
             if etcd is None:
                 print(f"| | {row} | {interface} | {ours * 1000:,.1f} | |")
+
+    def show_summary(self) -> None:
+        """Prints a line for each interface. Python's rows count apart from the commands."""
+        ratios: dict[str, list[float]] = {}
+        for row, interface, ours, etcd in self.timings:
+            if interface.startswith("batch"):
+                interface = "batch"
+            elif row.startswith(("threads:", "asyncio:")) and interface in ("ssh", "socket"):
+                interface = f"Python, {interface}"
+            if etcd is not None:
+                ratios.setdefault(interface, []).append(ours / etcd)
+        print(f"\n| interface | rows | median ratio | worst ratio | rows at {GOAL} or better |")
+        print("|---|---|---|---|---|")
+        for interface in sorted(ratios, key=lambda it: statistics.median(ratios[it])):
+            found = ratios[interface]
+            print(f"| {interface} | {len(found)} | {statistics.median(found):.2f} "
+                  f"| {max(found):.2f} | {sum(ratio <= GOAL for ratio in found)} |")
 
 
 def time_once(row: Row, interface: str, system: System) -> float:
@@ -108,6 +128,7 @@ def main(options: Namespace) -> int:
                         measure(name, row, ours, etcd, options, report)
     finally:
         report.show()
+        report.show_summary()
     if not report.timings and not report.failures:
         sys.exit("no row matches; run the script without a pattern to see all rows")
     return 1 if report.failures else 0

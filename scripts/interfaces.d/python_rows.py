@@ -15,7 +15,7 @@ from command_rows import Commands
 from etcd_clients import TIMEOUT_SECONDS, AsyncEtcdClient, EtcdClient
 from fixtures.cluster import COMMAND_SECONDS
 from rows import BASELINE, Calls, Data, Row, deletes, expect, for_each, reads, writes
-from systems import TXN_KEYS, Etcd, Paxos, System, chunks
+from systems import LOADING_THREADS, TXN_KEYS, Etcd, Paxos, System, chunks
 
 # The length of a series whose calls are too slow to be repeated `--requests` times.
 SHORT_SERIES = 5
@@ -72,8 +72,8 @@ def request_rows(series: Series, sizes: Namespace, batch: Commands | None = None
     yield deletes(f"delete {keys}", data,
                   series(lambda client, it: client.delete_prefix(it), once, 1))
     imports = series(lambda client, it: client.import_lines(it), [data.export().encode()], 1)
-    yield writes(f"import {keys}", data, {**imports, **pick(series(put_all, chunks(data.items), 1),
-                                                            BASELINE, "etcd's API")})
+    transactions = series(put_all, chunks(data.items), LOADING_THREADS)
+    yield writes(f"import {keys}", data, {**imports, **pick(transactions, BASELINE, "etcd's API")})
 
 
 def pick(calls: Calls, *interfaces: str) -> Calls:

@@ -164,9 +164,9 @@ class Revoke(KeyOperation):
         # A person who has no certificate yet has no serial number or key to revoke.
         if self.name in CERTIFIED_PEOPLE and not certificates:
             by = "name"
-        # During a rotation of the root key, only the key that signs can revoke.
+        # During a rotation of the root key, a revocation needs every key that has signed.
         signers = {ca.fingerprint for bundle in self.world.bundles() for ca in bundle.cas
-                   if ca.role == "root" and ca.stage == "current"}
+                   if ca.role == "root" and ca.stage != "next"}
         self.has_root_key = self.world.has_root_key(self.keys) and signers <= self.keys.own_keys()
         self.doubtful_key: str | None = None
         if by == "serial":

@@ -142,15 +142,18 @@ impl Signers {
 
     /// Returns the private keys that sign `bundle`, given its root keys. During a root key
     /// rotation, both the old and the new key sign, because some nodes might trust only one of the
-    /// two. The key that is not the current one is left out if this directory lacks it, so that a
-    /// revocation never has to wait for the rotation.
+    /// two.
+    ///
+    /// Until the new key is the signer, it is left out if this directory lacks it, so that another
+    /// copy can still revoke. The old key is never left out. Without its signature, an older copy
+    /// could not verify the bundle, and `keys repair` from there would undo the revocations in it.
     pub(crate) fn root_keys(
         &self,
         bundle: &Bundle,
         roots: &[&PublicKey],
     ) -> Result<Vec<CaKey>, KeysError> {
         let is_optional = |root: &PublicKey| {
-            bundle.ca_keys.iter().any(|ca| ca.key == *root && ca.stage != CaStage::Current)
+            bundle.ca_keys.iter().any(|ca| ca.key == *root && ca.stage == CaStage::Next)
         };
         let mut keys = Vec::new();
         for root in roots {

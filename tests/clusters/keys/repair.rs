@@ -50,6 +50,13 @@ fn a_copy_that_lacks_the_new_root_key_can_revoke_during_its_rotation() {
     ctl_with_keys(&cluster, &cluster.path("colleague"), &["keys", "revoke", "alice"]).expect(0);
     assert!(!is_accepted(&cluster, "keys", "alice"));
 
+    // After the switch, an older copy can verify a bundle only by the old key's signature.
+    cluster.keys(&["issue", "bob", "--role", "write"]).expect(0);
+    cluster.keys(&["rotate", "--ca", "root", "--until", "switched"]).expect(0);
+    sh(&cluster, "mv keys/root offline").expect(0);
+    cluster.keys(&["revoke", "bob"]).expect(exit::BAD_SETTINGS);
+    sh(&cluster, "mv offline keys/root").expect(0);
+
     // The revocation survives the end of the rotation.
     cluster.keys(&["resume"]).expect(0);
     assert!(!is_accepted(&cluster, "keys", "alice"));

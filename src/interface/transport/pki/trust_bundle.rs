@@ -14,7 +14,8 @@
 //! unsigned bundle is never accepted.
 //!
 //! A bundle also lists the root keys. During a root key rotation, both the old and the new key sign
-//! the bundle, so a node that trusts either key accepts it.
+//! the bundle, so a node that trusts either key accepts it. Until the new key is the signer, its
+//! signature may be missing.
 //!
 //! The format is specific to this project, and has its own parser. The parser is strict, so that a
 //! bundle in a later format is rejected instead of being partly understood.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Backpressure starts when more than this much input is unread. The amount is large enough to keep
@@ -20,6 +21,10 @@ pub(super) const STDIN_BYTES_MAX: usize = 4 << 20;
 
 /// The memory overhead of one buffered chunk.
 const CHUNK_OVERHEAD_BYTES: usize = 64;
+
+/// The least time between a client's EOF and the end of its input. If a whole pipeline is killed,
+/// `ssh` may see the end of the pipe a moment before it dies itself.
+const EOF_DELAY_MIN: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
 struct InputBuffer {
@@ -203,7 +208,7 @@ impl StdinFeed {
     /// EOF alone does not prove that the input is complete. When an `ssh` process that uses
     /// `ControlMaster` is killed, the master process also sends EOF, and closes the channel before
     /// it reads another message. A healthy client keeps the channel open, to wait for the response.
-    /// The connection's keepalives limit the wait for the answer.
+    /// A client that never answers is like one that never sends EOF: its input does not end.
     pub(super) fn end_unless_closed(
         &self,
         answer: impl Future<Output = bool> + Send + 'static,
@@ -211,10 +216,11 @@ impl StdinFeed {
     ) {
         let shared = Arc::clone(&self.0);
         tokio::spawn(async move {
+            let (is_answered, ()) = tokio::join!(answer, tokio::time::sleep(EOF_DELAY_MIN));
             // If the channel closes first, EOF is signalled when the `StdinFeed` is dropped. The
             // session is already marked as closed by then, so the reader can tell that its input is
             // incomplete.
-            if answer.await && !life.is_closed() {
+            if is_answered && !life.is_closed() {
                 shared.end();
             }
         });

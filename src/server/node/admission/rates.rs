@@ -71,12 +71,13 @@ impl Rates {
 
     pub(super) fn charge(&mut self, tenant: &Tenant, request: &Request, work: u64, now: Duration) {
         // Each key that the request writes counts as one write, and every request as at least one.
-        let mut keys = 0;
+        let mut writes = 1;
         // The keys of a permission check do not count, because its writes are never executed.
         if !matches!(request, Request::Txn { txn, .. } if txn.is_permission_check()) {
+            let mut keys = 0;
             request.parts(&mut |part| keys += u64::from(matches!(part, Part::Writes(_))));
+            writes = keys.max(1) + work / WORK_PER_WRITE;
         }
-        let writes = keys.max(1) + work / WORK_PER_WRITE;
         let bytes = request.bytes() as u64;
         let time = |amount: u64, rate: Option<u64>| {
             Duration::from_nanos(rate.map_or(0, |rate| amount.saturating_mul(1_000_000_000) / rate))

@@ -32,6 +32,7 @@ impl Step {
             Request::Contend { contender, .. } => {
                 vec![Step::Attaches(contender.key().clone(), Attach::Lease(contender.lease()))]
             }
+            Request::Txn { txn, .. } if txn.is_permission_check() => Vec::new(),
             Request::Txn { txn, consistency } => {
                 let mut steps = Vec::new();
                 let is_linearizable = *consistency == Consistency::Linearizable;

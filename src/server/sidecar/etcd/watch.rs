@@ -14,7 +14,7 @@
 
 use super::Etcd;
 use super::bodies::{Input, Sink};
-use super::memory::WATCH_BYTES;
+use super::memory::{Charge, WATCH_BYTES};
 use super::requests::{key_range, positive};
 use super::share::EVICTED;
 use super::watcher::{POLL_WAIT, Polled, Watcher};
@@ -146,26 +146,26 @@ impl Stream<'_> {
             && let Some(plan) = request.create_request.take()
         {
             next = None;
-            match take_keys(plan) {
-                Ok(keys_and_plan) => plans.push(keys_and_plan),
+            match NewWatch::of(plan, input) {
+                Ok(watch) => plans.push(watch),
                 Err(status) => {
                     next = Some(Err(status));
                     break;
                 }
             }
-            if plans.len() < TXN_OPERATIONS_MAX {
+            if plans.len() < TXN_OPERATIONS_MAX && input.account().has_capacity() {
                 next = input.next().now_or_never();
             }
         }
 
         let mut checked_at = None;
         if plans.len() > 1 {
-            let ranges = plans.iter().map(|(keys, _)| keys.clone());
+            let ranges = plans.iter().map(|watch| watch.keys.clone());
             // After a failure, each watch is checked by itself, to find those that it concerns.
             checked_at = check_permission(self.etcd, ranges).await.ok();
         }
-        for (keys, plan) in plans {
-            let created = self.create(keys, plan, checked_at, input).await?;
+        for watch in plans {
+            let created = self.create(watch, checked_at, input).await?;
             let (id, revision) = created.clone().unwrap_or((NO_WATCH, self.etcd.revision()));
             let canceled = created.is_err();
             let cancel_reason = created.err().unwrap_or_default();
@@ -204,13 +204,10 @@ impl Stream<'_> {
     /// [`check_permission`], if the keys have already passed it.
     async fn create(
         &mut self,
-        keys: KeyRange,
-        plan: WatchCreate,
+        NewWatch { keys, plan, charge }: NewWatch,
         checked_at: Option<u64>,
         input: &Input,
     ) -> Result<Result<(i64, u64), String>, Status> {
-        let end_bytes = if let KeyRange::Between(_, end) = &keys { end.len() } else { 0 };
-        let charge = input.account().charge(WATCH_BYTES + keys.start().len() + end_bytes);
         let checked = match checked_at {
             Some(revision) => Ok(revision),
             None => check_permission(self.etcd, [keys.clone()]).await,
@@ -425,14 +422,24 @@ impl Stream<'_> {
     }
 }
 
-/// Moves the keys out of a request to create a watch.
-fn take_keys(mut plan: WatchCreate) -> Result<(KeyRange, WatchCreate), Status> {
-    // Copy the keys, so that they do not keep the whole request buffer alive.
-    let [key, end] =
-        [&mut plan.key, &mut plan.range_end].map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
-    // As in etcd, an empty key stands for the smallest key, a single zero byte.
-    let key = if key.is_empty() { Bytes::from_static(&[0]) } else { key };
-    Ok((key_range(key, end)?, plan))
+/// A request to create a watch.
+struct NewWatch {
+    keys: KeyRange,
+    /// The rest of the request.
+    plan: WatchCreate,
+    charge: Charge,
+}
+
+impl NewWatch {
+    fn of(mut plan: WatchCreate, input: &Input) -> Result<NewWatch, Status> {
+        // Copy the keys, so that they do not keep the whole request buffer alive.
+        let [key, end] = [&mut plan.key, &mut plan.range_end]
+            .map(|it| Bytes::copy_from_slice(&std::mem::take(it)));
+        let charge = input.account().charge(WATCH_BYTES + key.len() + end.len());
+        // As in etcd, an empty key stands for the smallest key, a single zero byte.
+        let key = if key.is_empty() { Bytes::from_static(&[0]) } else { key };
+        Ok(NewWatch { keys: key_range(key, end)?, plan, charge })
+    }
 }
 
 /// Checks that the user may read all `ranges`, and returns the current revision.

@@ -148,6 +148,8 @@ class World:
     undelivered: list[Revocation] = field(default_factory=list)
     # The CAs that all nodes have stopped trusting.
     dropped_cas: set[str] = field(default_factory=set)
+    # The bundles from which a node cannot follow the cluster to its new root key.
+    stranded: set[Bundle] = field(default_factory=set)
     # Whether a rotation has stopped so that the operator can send new files to the applications.
     is_rotation_paused: bool = False
     revoked_nodes: set[str] = field(default_factory=set)
@@ -222,11 +224,16 @@ class World:
         return {ca.role for ca in cas} != {ca.role for ca in cas if ca.fingerprint not in revoked}
 
     def has_stranded_node(self) -> bool:
-        """Returns whether a node has a retired root key, and revocations that the others lack."""
+        """Returns whether a node has a retired root key, and revocations that the others lack.
+
+        The others may get the same revocations later. That does not help the node, because the
+        bundles that lead to the new root key still lack them.
+        """
         retired = self.revoked_keys()
         current = [bundle for bundle in self.bundles() if bundle.keys_of("root") - retired]
         shared = frozenset[str]().union(*(bundle.revocations for bundle in current))
-        return any(bundle.revocations - shared for bundle in self.bundles())
+        self.stranded |= {bundle for bundle in self.bundles() if bundle.revocations - shared}
+        return not self.stranded.isdisjoint(self.bundles())
 
     def certificates_of(self, name: str) -> list[Certificate]:
         return [certificate for certificate in self.model.certificates if certificate.name == name]

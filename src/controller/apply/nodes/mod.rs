@@ -118,7 +118,7 @@ pub fn wait_until_serving(cluster: &Cluster) -> Result<(), Failure> {
 impl<'a> NodeManager<'a> {
     /// Creates a manager that authenticates with the operator key from the keys directory.
     pub fn of(cluster: &'a Cluster) -> Result<NodeManager<'a>, Failure> {
-        Ok(NodeManager { cluster, client: cluster.node_client()?.keeping_connections() })
+        Ok(NodeManager { cluster, client: cluster.node_client()?.keeping_connections()? })
     }
 
     /// Returns the status of every node.

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The timeout for a status query.
@@ -73,7 +74,7 @@ impl Contact {
 pub struct NodeClient {
     /// See [`NodeClient::keeping_connections`].
     connections: Option<Connections>,
-    runtime: tokio::runtime::Runtime,
+    runtime: Runtime,
     cluster: String,
     check: HostCheck,
     identity: ClientIdentity,
@@ -83,11 +84,7 @@ impl NodeClient {
     /// Creates a client that authenticates as the operator. Fails if the operator's key is missing
     /// or readable by others, or if the certificate is revoked or not currently valid.
     pub fn new(keys: &ClusterKeys, cluster: &str) -> Result<NodeClient, Failure> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| {
-            let message = format!("cannot start the event loop: {error}");
-            Failure::new(Code::Internal, message, "check the limits of open files and threads")
-        })?;
+        let runtime = start_runtime(&mut Builder::new_current_thread())?;
         let (key, certificate) = keys.person(OPERATOR)?;
         if !keys.is_trusted(CaRole::Operator, &certificate) {
             let message = "the operator's certificate in this keys directory is revoked, or its CA \
@@ -134,9 +131,12 @@ impl NodeClient {
 
     /// Lets status queries share connections. A response then no longer proves that the node
     /// accepts a new login.
-    pub(crate) fn keeping_connections(mut self) -> NodeClient {
+    pub(crate) fn keeping_connections(mut self) -> Result<NodeClient, Failure> {
+        // A node that stops waits for its clients to disconnect, so a thread must serve the
+        // connections between queries.
+        self.runtime = start_runtime(Builder::new_multi_thread().worker_threads(1))?;
         self.connections = Some(Connections::default());
-        self
+        Ok(self)
     }
 
     /// Runs a future to completion on the client's runtime.
@@ -244,6 +244,13 @@ impl NodeClient {
         let results = self.runtime.block_on(futures::future::join_all(nodes.iter().map(run)));
         results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
+}
+
+fn start_runtime(builder: &mut Builder) -> Result<Runtime, Failure> {
+    builder.enable_all().build().map_err(|error| {
+        let message = format!("cannot start the event loop: {error}");
+        Failure::new(Code::Internal, message, "check the limits of open files and threads")
+    })
 }
 
 /// Returns who may use each node that has responded.

@@ -8,8 +8,8 @@ use paxos_ssh_interface::transport::client::Connection;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A connection that has been idle for longer is not used again. Nothing checks an idle connection,
-/// so a query on an old one could time out although the node is reachable.
+/// A connection that has been idle for longer is not used again. It may have broken unnoticed, and
+/// a query on it would then time out although the node is reachable.
 const IDLE_MAX: Duration = Duration::from_secs(2);
 
 struct Idle {

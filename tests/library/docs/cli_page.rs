@@ -48,7 +48,8 @@ In `paxos` and `paxos-ctl`, a selector that is given but empty, such as `--prefi
 `--limit ''`, is an error. To select everything, omit the selector or add `--all`. Only `list`, \
 `export`, `history` and a `watch` without a program accept an empty prefix.
 
-A value from standard input ends where the input ends. If the program that writes to the pipe \
+A value from standard input ends where the input ends. A node confirms that end with a round \
+trip, so an SSH library must keep reading. If the program that writes to the pipe \
 fails, the part that it has written is stored.
 
 The input of `batch` may have Windows line endings. With a byte-order mark, it may be in UTF-16. \

@@ -285,7 +285,8 @@ impl Txn {
         Txn { compares: vec![never], ..Txn::of(writes) }
     }
 
-    /// Returns whether this is a [`Txn::permission_check`], which cannot change any key.
+    /// Returns whether this is a [`Txn::permission_check`], which cannot change any key, and costs
+    /// no work. Nested transactions are excluded, because their comparisons are always evaluated.
     #[doc(hidden)]
     pub fn is_permission_check(&self) -> bool {
         let [Compare { keys: KeyRange::Key(_), relation, target }] = &self.compares[..] else {
@@ -293,6 +294,7 @@ impl Txn {
         };
         matches!((relation, target), (Relation::Less, Target::Version(0)))
             && self.otherwise.is_empty()
+            && !self.then.iter().any(|operation| matches!(operation, Op::Txn(_)))
     }
 
     /// Creates a transaction that executes `operations` unconditionally.
@@ -354,6 +356,13 @@ mod tests {
 
     fn nested(then: Vec<Op>, otherwise: Vec<Op>) -> Op {
         Op::Txn(Txn { compares: Vec::new(), then, otherwise })
+    }
+
+    #[test]
+    fn a_transaction_with_a_nested_one_is_no_permission_check() {
+        let check = |writes| Txn::permission_check("a".into(), writes).is_permission_check();
+        assert!(check(vec![Op::put("a", "")]));
+        assert!(!check(vec![Op::put("a", ""), nested(vec![], vec![])]));
     }
 
     #[test]

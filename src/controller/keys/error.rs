@@ -106,7 +106,7 @@ impl Advise for KeysError {
                  control characters"
             }
             Self::NoSigner { role: CaRole::Root, .. } => &ctl_hint!(
-                "{FIND_KEY}; if a new root key was lost during its rotation: {}",
+                "{FIND_KEY}; if one of two root keys was lost during a rotation: {}",
                 "keys repair"
             ),
             Self::NoSigner { .. } => {

@@ -86,6 +86,24 @@ pub(super) fn execute(
     Ok(report(cluster, lost, &recovered))
 }
 
+/// Like [`execute`], but also succeeds if the earlier run was interrupted after its last step.
+pub(super) fn resume(
+    cluster: &Cluster,
+    from: &str,
+    lost: &[String],
+    revision: Option<u64>,
+    format: Format,
+) -> Result<Reply, Failure> {
+    if !recover::has_completed(cluster, lost)? {
+        return execute(cluster, from, lost, revision, format);
+    }
+    let operation = Operation::Recover { from: from.to_owned(), lost: lost.to_vec(), revision };
+    let work = |_: StepCallback<'_>| recover::write_client_files(cluster);
+    resumable(cluster, &operation, format, work)?;
+    let text = "the recovery was already complete\n".to_owned();
+    Ok(Reply { exit: exit::DONE, text, json: json!({"ok": true}) })
+}
+
 /// Builds the reply without `--confirm`: the survivors, and the command that would recover.
 fn preview(cluster: &Cluster, file: &Path, revision: Option<u64>, found: &SurvivorReport) -> Reply {
     let name = &cluster.topology.cluster;

@@ -79,7 +79,7 @@ fn complete(
             restore(cluster, &file, Invocation { revision, ..given }, false)
         }
         Operation::Recover { from, lost, revision } => {
-            recover::execute(cluster, &from, &lost, revision, given.format)
+            recover::resume(cluster, &from, &lost, revision, given.format)
         }
         Operation::RotateCa { role, goal, .. } => keys.rotate(role, goal),
         Operation::RotateNode { node, .. } => keys.rotate_node(&node),

@@ -289,3 +289,23 @@ fn a_killed_recovery_is_resumed_from_the_same_log() {
     }
     println!("a recovery was killed at {kills} of its steps");
 }
+
+#[test]
+fn a_recovery_that_was_killed_after_its_last_step_is_resumed() {
+    let _permit = permit::ordinary();
+    let cluster = Cluster::start();
+    cluster.destroy_node("node2");
+    cluster.destroy_node("node3");
+    let ctl = Controller::new(&cluster);
+    let recover = ["recover", "--lost", "node2,node3", "--from", "node1", "--confirm", CLUSTER];
+    ctl.run(&recover).expect(0);
+    // The last line of a journal records the end of its run.
+    let journal = ctl.last_journal();
+    let (unfinished, _) = journal.trim_end().rsplit_once('\n').unwrap();
+    fs::write(ctl.journals().pop().unwrap(), format!("{unfinished}\n")).unwrap();
+
+    let resumed = ctl.run(&["resume", "--yes"]).expect(0).stdout();
+    assert_eq!(resumed, "the recovery was already complete\n");
+    let again = ctl.run(&["resume", "--yes"]).output();
+    assert!(again.contains("nothing to resume"), "{again}");
+}

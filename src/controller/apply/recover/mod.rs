@@ -167,6 +167,20 @@ pub fn recover(
     recovery.execute(from, &mut issuer, on_step)
 }
 
+/// Returns whether the last recovery has given up exactly the `lost` nodes and is complete, and the
+/// cluster has a quorum.
+pub fn has_completed(cluster: &Cluster, lost: &[String]) -> Result<bool, Failure> {
+    let state = cluster.deployed_state()?;
+    let is_done = state.recoveries.last().is_some_and(|last| last.done && last.lost == lost);
+    Ok(is_done && NodeManager::of(cluster)?.wait_for_quorum())
+}
+
+/// Writes the clients' files again, which is the only work left once [`has_completed`] is true.
+pub fn write_client_files(cluster: &Cluster) -> Result<(), Failure> {
+    KeyManager::of(cluster).open_issuer()?.write_ssh_config(&cluster.ssh_targets())?;
+    Ok(())
+}
+
 impl<'a> Recovery<'a> {
     /// Inspects the survivors again, and runs steps 2 to 5 of the module comment. The caller must
     /// hold the host locks.

@@ -25,7 +25,8 @@ pub(crate) async fn connect(
     endpoint.open(endpoint.with_start_time(limit)).await.map_err(|error| error.to_string())
 }
 
-/// Like [`run_on_node`], for a connection that is already open.
+/// Runs one command on an open connection, and returns its output. Fails if the output exceeds the
+/// size limit, or is not complete within the timeout `limit`.
 pub(crate) async fn run_on_connection(
     open: OpenEndpoint,
     command: &str,

@@ -86,7 +86,8 @@ pub(super) fn execute(
     Ok(report(cluster, lost, &recovered))
 }
 
-/// Like [`execute`], but also succeeds if the earlier run was interrupted after its last step.
+/// Continues an interrupted recovery. If the recovery was complete and only the end of its run was
+/// not recorded, this rewrites the client configuration and records that end.
 pub(super) fn resume(
     cluster: &Cluster,
     from: &str,

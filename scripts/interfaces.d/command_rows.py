@@ -192,6 +192,19 @@ def prefix_rows(run: Commands, etcd: Etcd, data: Data) -> Iterator[Row]:
     yield writes(f"import {keys}", data, {
         **etcd_import, **run.paxos("import", stdin=lines), **run.curl("POST", "import", lines),
         "batch, paxos -F": run.batch(transactions, window=8)["batch, paxos -F"]})
+    outdated = Data(prefix, 2 * count, len(data.values[0]), padding=b"y")
+
+    def load_outdated(system: System) -> None:
+        system.load(outdated.items)
+
+    def delete_and_load() -> None:
+        run.etcdctl("del", "--prefix", prefix)[BASELINE]()
+        etcd_import[BASELINE]()
+
+    # Unlike `import --prune`, the baseline leaves the prefix incomplete for a while.
+    yield Row(f"import --prune that replaces {keys} and deletes as many", {
+        BASELINE: delete_and_load, **run.paxos("import", "--prune", prefix, stdin=lines)},
+        lambda result: expect_stored(result.system, data), load_outdated)
     deleted_at = 0
 
     def load_and_delete(system: System) -> None:

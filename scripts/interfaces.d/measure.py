@@ -10,6 +10,7 @@ from contextlib import closing
 from typing import NamedTuple
 
 from command_rows import command_rows, http_rows
+from distant_rows import distant_rows
 from fixtures.programs import find_programs
 from growth_rows import growth_rows
 from operation_rows import operation_rows
@@ -19,7 +20,8 @@ from systems import Etcd, Paxos, System
 
 # Each group gets new clusters, so that it is not slowed down by the writes of earlier groups.
 GROUPS = {"command": command_rows, "http": http_rows, "threads": thread_rows,
-          "asyncio": asyncio_rows, "growth": growth_rows, "operation": operation_rows}
+          "asyncio": asyncio_rows, "growth": growth_rows, "distant": distant_rows,
+          "operation": operation_rows}
 ERROR_CHARACTERS_SHOWN = 300
 # Twice the speed of etcd.
 GOAL = 0.5

@@ -15,18 +15,16 @@ from systems import Etcd, Paxos, System
 FILLER = b"x" * (1 << 20)
 
 
-def truncate_log(ours: Paxos) -> None:
-    """Overwrites a key until the leader drops the start of its log. A new node then needs a
-    snapshot, which contains none of these writes.
+def truncate_log(ours: Paxos, beyond_slot: int) -> None:
+    """Overwrites a key until the leader has dropped this slot from its log. A node that lacks the
+    slot then needs a snapshot, which contains none of these writes.
     """
-    first_slot = ours.status()["log_first_slot"]
-
     def write_more() -> bool:
         for _ in range(16):
             ours.client.put("filler/key", FILLER)
             ours.client.delete_prefix("filler/")
             ours.cluster.paxos("compact", str(ours.revision()))
-        return bool(ours.status()["log_first_slot"] > first_slot)
+        return bool(ours.status()["log_first_slot"] > beyond_slot)
 
     wait_until("the log is truncated", write_more)
 
@@ -96,6 +94,27 @@ def operation_rows(ours: Paxos, etcd: Etcd, sizes: Namespace) -> Iterator[Row]:
         system.start()
         data.load(system)
 
+    def miss_a_snapshot(system: System) -> None:
+        rebuild(system)
+        fall_behind(system)
+        if system is ours:
+            truncate_log(ours, beyond_slot=ours.status()["chosen_slot"])
+
+    yield Row(f"start a node that is {keys} behind, our log truncated", both(start_last),
+              has_all_keys, miss_a_snapshot)
+    overwritten: set[System] = set()
+
+    def overwrite_and_stop(system: System) -> None:
+        if system not in overwritten:
+            overwritten.add(system)
+            rebuild(system)
+            for _ in range(sizes.overwrites):
+                system.load(data.items)
+        system.stop_node(last)
+
+    yield Row(f"start a node after {sizes.overwrites * sizes.keys:,} writes to {keys}",
+              both(start_last), has_all_keys, overwrite_and_stop)
+
     with tempfile.TemporaryDirectory(prefix="backups-") as folder:
         backups = {ours: Path(folder, "paxos"), etcd: Path(folder, "etcd")}
 
@@ -143,7 +162,7 @@ def operation_rows(ours: Paxos, etcd: Etcd, sizes: Namespace) -> Iterator[Row]:
     def rebuild_and_truncate(system: System) -> None:
         rebuild(system)
         if system is ours:
-            truncate_log(ours)
+            truncate_log(ours, beyond_slot=1)
 
     yield Row(f"add a node to {keys}", both(add_node), has_all_keys, rebuild)
     yield Row(f"add a node to {keys}, our log truncated", both(add_node), has_all_keys,

@@ -1,9 +1,10 @@
-//! Measures how CPU time and memory grow with the number of tenants, quotas and hosts. Each row
-//! compares two sizes that differ by a factor of ten, so a ratio well above ten means superlinear
-//! cost.
+//! Measures how CPU time and memory grow with the number of tenants, quotas, hosts and
+//! certificates. Each row compares two sizes that differ by a factor of ten, so a ratio well above
+//! ten means superlinear cost.
 //!
 //! Run with `cargo bench --bench growth`. To select parts, append `--` and any of
-//! `people tenants quotas sidecars founders`. `PAXOS_BENCH_PERCENT` scales all sizes.
+//! `people tenants quotas sidecars founders list issue renew deploy`. `PAXOS_BENCH_PERCENT` scales
+//! all sizes.
 //!
 //! Memory is the peak of the whole process. All hosts are on this machine.
 
@@ -16,20 +17,27 @@ use measure::{To, VALUE, connect, from_environment, of_process, pids, processor_
 use paxos_ssh_client::internal::Submit;
 use paxos_ssh_client::rpc::RpcClient;
 use paxos_ssh_interface::command::words::request::Consistency;
+use paxos_ssh_interface::transport::pki::certify::{
+    Certificate, PersonGrant, Validity, certificate_line, new_key, person_certificate,
+};
 use paxos_ssh_interface::wire::client_request::ClientRequest;
-use russh::keys::PublicKey;
 use russh::keys::ssh_key::public::{Ed25519PublicKey, KeyData};
-use std::process::Stdio;
-use std::time::Duration;
-use support::{ALL_ROLES, Cluster, Quorums, free_port, inventory};
+use russh::keys::{PrivateKey, PublicKey};
+use std::process::{Command, Stdio};
+use std::time::{Duration, SystemTime};
+use support::{ALL_ROLES, CLUSTER, Cluster, Quorums, free_port, inventory};
 
-const PARTS: [(&str, u64, &str); 5] = [
+const PARTS: [(&str, u64, &str); 9] = [
     ("people", 10_000, "`plan`: people with a key and a rate"),
     ("tenants", 10_000, "a node: tenants with a rate and 10 puts, then `users`"),
     ("quotas", 1_000, "a node: quotas with 100 puts, then `usage`"),
     ("sidecars", 1_000, "`plan`: hosts with a sidecar"),
     // Each initial member's settings list all the others, so their total size grows quadratically.
     ("founders", 1_000, "`plan`: nodes that form a cluster"),
+    ("list", 10_000, "`keys list`: users in the record"),
+    ("issue", 10_000, "`keys issue`: users in the record"),
+    ("renew", 10_000, "`keys renew`: users in the record"),
+    ("deploy", 10_000, "`deploy` without changes: users in the record"),
 ];
 
 const NODE: &str = "node1";
@@ -46,6 +54,9 @@ const RATE: &str = "{writes_per_second: 100000}";
 
 /// The first port for nodes that are planned but never started.
 const FIRST_PORT: u16 = 20_000;
+
+/// The exit code of a `plan` that has steps.
+const CHANGES_PENDING: i32 = 2;
 
 struct Cost {
     time: Duration,
@@ -92,6 +103,9 @@ async fn cost(part: &str, size: u64) -> Cost {
             let host = |at| format!("app{at}: {{paxos_sidecar_rights: 'write:t{at}/'}}");
             plan(&format!("{}paxos_sidecars:\n{}", one_node(""), mapping("hosts", size, host)))
         }
+        "list" | "renew" => cost_of(with_record(size).keys_command(&[part]), 0),
+        "issue" => cost_of(with_record(size).keys_command(&[part, "new", "--role", "read"]), 0),
+        "deploy" => cost_of(with_record(size).ctl_command(&[part, "--yes"]), 0),
         _ => {
             let names: Vec<String> = (0..size).map(|at| format!("n{at}")).collect();
             let roles = [ALL_ROLES; 3].into_iter().chain(std::iter::repeat(""));
@@ -122,7 +136,38 @@ fn public_key(number: u64) -> String {
 fn plan(inventory: &str) -> Cost {
     let cluster = Cluster::undeployed(Vec::new());
     std::fs::write(cluster.path("inventory.yaml"), inventory).expect("the directory is writable");
-    let mut child = cluster.ctl_command(&["plan"]).stdout(Stdio::null()).spawn().expect("it runs");
+    cost_of(cluster.ctl_command(&["plan"]), CHANGES_PENDING)
+}
+
+/// Deploys a node whose keys directory and host have a record with this many users.
+fn with_record(users: u64) -> Cluster {
+    let cluster = Cluster::undeployed(vec![NODE]);
+    cluster.deploy_inventory(&one_node(""));
+    let keys = cluster.path("keys");
+    let ca = PrivateKey::read_openssh_file(keys.join("operator-authority")).expect("it is a key");
+    let operator = Certificate::read_file(&keys.join("people/operator-cert.pub"));
+    let operator = PersonGrant::of(&operator.expect("it is a certificate"), CLUSTER);
+    let operator = operator.expect("the operator is a user");
+    let valid = Validity::starting(SystemTime::now(), Duration::from_hours(90 * 24));
+    let mut record = std::fs::read_to_string(keys.join("certificates")).expect("it is text");
+    for number in 0..users {
+        let key = new_key("").expect("a key can be generated");
+        let grant = PersonGrant { name: format!("user{number}"), ..operator.clone() };
+        let signed = person_certificate(&ca, key.public_key(), &grant, CLUSTER, number, valid);
+        record.push_str(&certificate_line(&signed.expect("the grant is valid")));
+    }
+    std::fs::write(keys.join("certificates"), record).expect("the directory is writable");
+    // These commands also bring the host up to date.
+    cluster.deploy().expect(0);
+    assert!(cluster.deploy().expect(0).output().contains("nothing to do"));
+    let listed = cluster.keys(&["list"]).expect(0).stdout();
+    assert!(listed.contains(&format!("user{}", users - 1)), "the record has the users");
+    cluster
+}
+
+/// Measures the cost of a `paxos-ctl` command, which must exit with the code `exit`.
+fn cost_of(mut command: Command, exit: i32) -> Cost {
+    let mut child = command.stdout(Stdio::null()).spawn().expect("it runs");
     // Memory must be sampled while the process runs. Its CPU time is readable until it is reaped.
     let mut kibibytes = 0;
     while let Some(peak) = of_process(child.id(), "status", "VmHWM:") {
@@ -130,7 +175,7 @@ fn plan(inventory: &str) -> Cost {
         support::pause();
     }
     let time = processor_time(&[child.id()]);
-    assert_eq!(child.wait().expect("it was started").code(), Some(2), "changes are pending");
+    assert_eq!(child.wait().expect("it was started").code(), Some(exit), "{command:?}");
     Cost { time, kibibytes }
 }
 

@@ -140,11 +140,16 @@ impl Cluster {
     /// Runs `paxos-ctl keys ARGS…` on this cluster.
     #[track_caller]
     pub fn keys(&self, args: &[&str]) -> CommandOutput {
+        run(&mut self.keys_command(args), b"")
+    }
+
+    /// Builds the command that `keys` runs, without starting it.
+    pub fn keys_command(&self, args: &[&str]) -> Command {
         let mut command = without_user_settings(Command::new(&self.program));
         command.env("XDG_STATE_HOME", self.path("state"));
         command.env("PAXOS_INVENTORY", self.path("inventory.yaml"));
         command.arg("--keys-dir").arg(self.path("keys")).arg("keys").args(args);
-        run(&mut command, b"")
+        command
     }
 
     /// Runs `paxos-ctl deploy`, which applies the inventory and starts stopped nodes.

@@ -21,6 +21,7 @@ use super::trust::{CatchUp, compare as compare_trust, nodes_of};
 use crate::desired::{Connection, Desired, NodeSpec};
 use crate::host::agent::ports::SettingsOwner;
 use crate::host::error::HostError;
+use crate::host::executable::build_of;
 use crate::host::found::FileState;
 use crate::host::wait::in_parallel;
 use crate::host::{HostState, Layout, NodePaths, Wanted, in_keys, names};
@@ -470,9 +471,7 @@ fn query_running_nodes(
 /// binaries support. An unreadable binary is reported later, when it is uploaded.
 fn check_binaries(cluster: &Cluster, facts: &mut Facts) {
     let mut builds = BTreeMap::from([(cluster.own_binary.clone(), Some(Build::own().clone()))]);
-    let read = |path: &PathBuf| {
-        Build::of(&paxos_ssh_interface::files::bounded::read_executable(path).ok()?)
-    };
+    let read = |path: &PathBuf| build_of(path);
     facts.common_binary = CommonBinary::find(cluster, facts);
     let mut newest = Vec::new();
     for node in &cluster.topology.nodes {

@@ -1,11 +1,13 @@
-//! Computes the SHA-256 checksums of executables.
+//! Reads the SHA-256 checksum and the build marker of an executable, in one pass.
 //!
-//! A `paxos-ctl` command needs the checksums of many copies of the same executable. Comparing two
-//! files is much cheaper than hashing a file. So this module remembers the files that it has
-//! hashed, and reuses their checksum for any file with the same contents.
+//! A `paxos-ctl` command needs these for many copies of the same executable. Comparing two files is
+//! much cheaper than hashing a file. So this module remembers the files that it has read, and
+//! reuses their result for any file with the same contents.
 
 use super::protocol::Digest;
 use aws_lc_rs::digest::{Context, SHA256};
+use paxos_ssh_interface::files::bounded::open_executable;
+use paxos_ssh_interface::wire::build::Build;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -17,14 +19,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// cache.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// The maximum number of files in the cache. An upgrade needs the checksums of the old and the new
-/// executable, for each of a few CPU architectures.
-const REMEMBERED_MAX: usize = 8;
+/// The maximum number of files in the cache. An upgrade needs the old and the new executable for
+/// each of a few CPU architectures, and each local node has a copy of its own.
+const REMEMBERED_MAX: usize = 32;
 
 /// The minimum age of a file whose checksum is cached. File timestamps have a coarse resolution, so
 /// a very recent file could change again and keep the same timestamp. The cache would then return a
-/// stale checksum.
-const AGE_SECONDS_MIN: i64 = 3;
+/// stale checksum. A timestamp that is at least this far in the future is safe too.
+const AGE_SECONDS_MIN: u64 = 3;
 
 /// The metadata that shows whether a file has been modified or replaced.
 #[derive(Clone, Copy, PartialEq)]
@@ -44,25 +46,28 @@ impl Stamp {
     }
 }
 
-#[derive(Clone)]
+/// What identifies the contents of an executable.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct BinaryInfo {
+    pub(crate) digest: Digest,
+    /// `None` if the file is not a `paxos` binary.
+    pub(crate) build: Option<Build>,
+}
+
 struct HashedFile {
     path: PathBuf,
     stamp: Stamp,
-    digest: Digest,
+    info: BinaryInfo,
 }
 
 impl HashedFile {
     /// Returns whether `other` has the same contents as this file had when it was hashed. `stamp`
     /// is the metadata of `other`.
     fn equals(&self, other: &File, stamp: Stamp) -> io::Result<bool> {
-        // Avoid reading if it is the same, unchanged file, or if the lengths differ.
-        if stamp == self.stamp {
-            return Ok(true);
-        }
         if stamp.length != self.stamp.length {
             return Ok(false);
         }
-        let file = File::open(&self.path)?;
+        let file = open_executable(&self.path)?;
         let mut ours = vec![0; CHUNK_BYTES];
         let mut theirs = vec![0; CHUNK_BYTES];
         for offset in (0..stamp.length).step_by(CHUNK_BYTES) {
@@ -86,38 +91,35 @@ impl Checksums {
         Checksums(Mutex::new(Vec::new()))
     }
 
-    /// Returns the checksum of a file.
-    pub(super) fn of(&self, path: &Path, now: SystemTime) -> io::Result<Digest> {
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let file = File::open(path)?;
+    /// Returns the checksum and the build marker of a file.
+    pub(super) fn of(&self, path: &Path, now: SystemTime) -> io::Result<BinaryInfo> {
+        // Keep the lock while reading. The threads of all hosts ask for the same file at once, and
+        // the others can then use the cached result of the first.
+        let mut hashed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = open_executable(path)?;
         let stamp = Stamp::of(&file)?;
-        let hashed = lock().clone();
-        if let Some(same) = hashed.iter().find(|it| it.equals(&file, stamp).unwrap_or(false)) {
-            return Ok(same.digest);
+        if let Some(unchanged) = hashed.iter().find(|it| it.stamp == stamp) {
+            return Ok(unchanged.info.clone());
         }
-        let digest = hash(&file)?;
+        let info = match hashed.iter().find(|it| it.equals(&file, stamp).unwrap_or(false)) {
+            Some(copy) => copy.info.clone(),
+            None => hash(&file)?,
+        };
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
         let (changed_seconds, _) = stamp.changed;
-        // The length check keeps pipes out of the cache. They report a length of 0, and cannot be
-        // read a second time for a comparison.
-        if stamp.length > 0 && changed_seconds <= now - AGE_SECONDS_MIN {
-            let mut hashed = lock();
-            hashed.insert(0, HashedFile { path: path.to_owned(), stamp, digest });
+        if changed_seconds.abs_diff(now) >= AGE_SECONDS_MIN {
+            hashed.insert(0, HashedFile { path: path.to_owned(), stamp, info: info.clone() });
             hashed.truncate(REMEMBERED_MAX);
         }
-        Ok(digest)
+        Ok(info)
     }
 }
 
-fn hash(mut input: impl Read) -> io::Result<Digest> {
+fn hash(input: impl Read) -> io::Result<BinaryInfo> {
     let mut context = Context::new(&SHA256);
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        match input.read(&mut chunk)? {
-            0 => return Ok(context.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")),
-            length => context.update(&chunk[..length]),
-        }
-    }
+    let build = Build::of(input, |chunk| context.update(chunk))?;
+    let digest = context.finish().as_ref().try_into().expect("SHA-256 has 32 bytes");
+    Ok(BinaryInfo { digest, build })
 }
 
 #[cfg(test)]
@@ -140,11 +142,11 @@ mod tests {
                 path
             };
             let first = check("first", &original, later);
-            check("copy", &original, later);
+            check("copy from the future", &original, UNIX_EPOCH);
             let mut changed = original.clone();
             changed[position] = 1;
-            let recent = check("recent", &changed, UNIX_EPOCH);
-            assert_eq!(checksums.0.lock().unwrap().len(), 1, "only the first is remembered");
+            let recent = check("recent", &changed, SystemTime::now());
+            assert_eq!(checksums.0.lock().unwrap().len(), 2, "the recent file is not remembered");
             check("shorter", &original[..position], later);
             fs::hard_link(&first, folder.path().join("keeps the inode in use")).unwrap();
             fs::rename(recent, &first).unwrap();

@@ -1,58 +1,40 @@
 //! Compares executables by checksum, and checks which CPU architecture they were built for.
 
-use super::checksum::Checksums;
+use super::checksum::{BinaryInfo, Checksums};
 use super::found::{FileState, OtherBinary};
 use super::process::without_proc;
 use super::protocol::Digest;
 use paxos_ssh_interface::wire::build::Build;
-use std::collections::HashMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, Mutex};
 use std::time::{Duration, SystemTime};
 
 /// The chunk size for reading and copying executables.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;
 
-/// The checksum of an executable, and its version if it is a `paxos` binary.
-type BinaryInfo = (Digest, Option<String>);
-
-/// Cached results by path. The file's size and modification time are stored to detect changes.
-type Cache = HashMap<PathBuf, (u64, Option<SystemTime>, BinaryInfo)>;
-
-/// Returns the checksum and version of an executable. The result is cached, because the same file
-/// is usually sent to many hosts.
+/// Returns the checksum and the build marker of an executable. The result is cached, because the
+/// same file is usually sent to many hosts.
 pub(crate) fn binary_info(path: &Path) -> io::Result<BinaryInfo> {
-    static CACHE: LazyLock<Mutex<Cache>> = LazyLock::new(Mutex::default);
-    let metadata = fs::metadata(path)?;
-    let length = metadata.len();
-    let modified = metadata.modified().ok();
-    let mut cache = CACHE.lock().expect("the lock is not poisoned");
-    if let Some((cached_length, cached_time, binary_info)) = cache.get(path)
-        && (*cached_length, *cached_time) == (length, modified)
-    {
-        return Ok(binary_info.clone());
-    }
-    let bytes = paxos_ssh_interface::files::bounded::read_executable(path)?;
-    let version = Build::of(&bytes).map(|build| build.version);
-    let binary_info = (sha256(path)?, version);
-    cache.insert(path.to_owned(), (length, modified, binary_info.clone()));
-    Ok(binary_info)
+    static CHECKSUMS: Checksums = Checksums::new();
+    CHECKSUMS.of(path, SystemTime::now())
+}
+
+/// Returns the build marker of a file, or `None` if it is unreadable or not a `paxos` binary.
+pub(crate) fn build_of(path: &Path) -> Option<Build> {
+    binary_info(path).ok()?.build
 }
 
 /// Describes an installed binary. Returns `None` if the file is unreadable or not a `paxos` binary.
 pub(crate) fn describe(path: &Path) -> Option<OtherBinary> {
-    let bytes = paxos_ssh_interface::files::bounded::read_executable(path).ok()?;
-    let Build { version, cluster_versions } = Build::of(&bytes)?;
+    let Build { version, cluster_versions } = build_of(path)?;
     Some(OtherBinary { version, cluster_versions })
 }
 
-/// Returns the SHA-256 checksum of a file.
+/// Returns the SHA-256 checksum of an executable.
 pub fn sha256(path: &Path) -> io::Result<Digest> {
-    static CHECKSUMS: Checksums = Checksums::new();
-    CHECKSUMS.of(path, SystemTime::now())
+    Ok(binary_info(path)?.digest)
 }
 
 /// Checks whether the file `installed` has the checksum `wanted`. If `running` is the pid of a

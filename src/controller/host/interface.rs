@@ -9,7 +9,7 @@
 use super::connection::Connection;
 use super::error::HostError;
 use super::examine::{Examined, Unexamined};
-use super::executable::binary_info;
+use super::executable::sha256;
 use super::lock::{Busy, LockOwner};
 use super::probed::{Dial, Dialled};
 use super::protocol::{Answer, Call};
@@ -116,7 +116,7 @@ impl dyn Host + '_ {
     pub fn find(&self, paths: &NodePaths, wanted: &Wanted<'_>) -> Result<HostState, HostError> {
         let program =
             wanted.executable.map(|source| release::for_host(source, || self.architecture(paths)));
-        let executable = match program.as_deref().map(binary_info).transpose() {
+        let executable = match program.as_deref().map(sha256).transpose() {
             // The executable to be installed cannot be read. Its checksum is not needed yet,
             // because the node has no installed executable to compare with. Ignore the error here;
             // the installation step will report it.
@@ -126,7 +126,7 @@ impl dyn Host + '_ {
                 let hint = "set paxos_binary to the path of the binary";
                 return Err(HostError::new(paths, "inspect the host", reason, hint));
             }
-            Ok(checked) => checked.map(|(digest, _version)| digest),
+            Ok(checked) => checked,
         };
         let paths = paths.clone();
         let files = wanted.files.to_vec();

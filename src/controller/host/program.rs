@@ -8,7 +8,7 @@
 //!
 //! Each copy takes about 30 MB for each architecture.
 
-use super::executable::{copy, sha256};
+use super::executable::{binary_info, copy, sha256};
 use super::{release, unless_missing};
 use paxos_ssh_interface::wire::build::Build;
 use paxos_ssh_interface::wire::error::{Code, Failure};
@@ -43,14 +43,13 @@ impl Program {
             let message = format!("cannot read the binary {}: {error}", file.display());
             Failure::new(Code::NotFound, message, "give the path of a paxos binary: --binary FILE")
         };
-        let bytes = paxos_ssh_interface::files::bounded::read_executable(file).map_err(unable)?;
-        let Some(Build { version, cluster_versions }) = Build::of(&bytes) else {
+        let info = binary_info(file).map_err(unable)?;
+        let Some(Build { version, cluster_versions }) = info.build else {
             let message = format!("{} is not a paxos binary", file.display());
             let hint = "use a paxos or paxos-ctl binary that was built for the hosts";
             return Err(Failure::new(Code::BadSettings, message, hint));
         };
-        let sum = hex::encode(sha256(file).map_err(unable)?);
-        Ok(Program { version, sum, cluster_versions })
+        Ok(Program { version, sum: hex::encode(info.digest), cluster_versions })
     }
 
     /// Returns a display name that consists of the version and a prefix of the checksum.

@@ -4,7 +4,7 @@
 //! other architecture. These files are in the same directory as the main binary, or in
 //! `../lib/paxos` if they were installed from a package.
 
-use super::executable::{ELF_HEADER_BYTES, MACHINES, arch_mismatch, binary_info};
+use super::executable::{ELF_HEADER_BYTES, MACHINES, arch_mismatch, build_of};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ pub(crate) fn file_name(architecture: &str) -> String {
 /// version.
 pub(crate) fn others(program: &Path) -> Vec<PathBuf> {
     let Some(folder) = program.parent() else { return Vec::new() };
-    let version = |file: &Path| binary_info(file).ok()?.1;
+    let version = |file: &Path| build_of(file).map(|build| build.version);
     let find = |(architecture, _): (&str, u16)| {
         let directories = [folder.to_owned(), folder.join("../lib/paxos")];
         let mut files =

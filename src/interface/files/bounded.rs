@@ -1,5 +1,5 @@
-//! Reads whole files with a size limit, so that a wrong path, such as a disk image or `/dev/zero`,
-//! cannot exhaust memory.
+//! Reads files with a size limit, so that a wrong path, such as a disk image or `/dev/zero`, cannot
+//! exhaust memory or take for ever.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,28 +16,32 @@ pub fn read_text(path: &Path) -> io::Result<Vec<u8>> {
     read(path, TEXT_BYTES_MAX)
 }
 
-/// Reads an executable, which must be a regular file.
-pub fn read_executable(path: &Path) -> io::Result<Vec<u8>> {
+/// Opens an executable, which must be a regular file.
+pub fn open_executable(path: &Path) -> io::Result<File> {
     if !path.metadata()?.is_file() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file"));
     }
-    read(path, EXECUTABLE_BYTES_MAX)
+    open(path, EXECUTABLE_BYTES_MAX)
+}
+
+fn too_large(bytes_max: u64) -> io::Error {
+    let message = format!("it has more than {bytes_max} bytes, which is the limit");
+    io::Error::new(io::ErrorKind::FileTooLarge, message)
+}
+
+fn open(path: &Path, bytes_max: u64) -> io::Result<File> {
+    let file = File::open(path)?;
+    if file.metadata()?.len() > bytes_max {
+        return Err(too_large(bytes_max));
+    }
+    Ok(file)
 }
 
 fn read(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
-    let too_large = || {
-        let message = format!("it has more than {bytes_max} bytes, which is the limit");
-        io::Error::new(io::ErrorKind::FileTooLarge, message)
-    };
-    let file = File::open(path)?;
-    let length = file.metadata()?.len();
-    if length > bytes_max {
-        return Err(too_large());
-    }
-    let mut bytes = Vec::with_capacity(usize::try_from(length).unwrap_or_default());
+    let mut bytes = Vec::new();
     // Pipes and devices report no length, so the limit is also enforced while reading.
-    if file.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
-        return Err(too_large());
+    if open(path, bytes_max)?.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 > bytes_max {
+        return Err(too_large(bytes_max));
     }
     Ok(bytes)
 }
@@ -53,9 +57,10 @@ mod tests {
         assert_eq!(read(file.path(), 10).unwrap().len(), 10);
         file.as_file().set_len(EXECUTABLE_BYTES_MAX + 1).unwrap();
         let endless = Path::new("/dev/zero");
-        for refused in [read_text(file.path()), read_executable(file.path()), read_text(endless)] {
+        for refused in [read_text(file.path()), read_text(endless)] {
             assert_eq!(refused.unwrap_err().kind(), io::ErrorKind::FileTooLarge);
         }
-        assert_eq!(read_executable(endless).unwrap_err().kind(), io::ErrorKind::InvalidInput);
+        assert_eq!(open_executable(file.path()).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        assert_eq!(open_executable(endless).unwrap_err().kind(), io::ErrorKind::InvalidInput);
     }
 }

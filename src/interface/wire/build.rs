@@ -10,6 +10,7 @@ pub use paxos_ssh_core::store::versions::COORDINATION_VERSION;
 pub use paxos_ssh_core::store::versions::SERVING_VERSION;
 pub use paxos_ssh_core::store::versions::SNAPSHOTS_VERSION;
 use std::hint::black_box;
+use std::io::{self, Read};
 use std::sync::LazyLock;
 
 /// The build marker. No fields can be added to it, because existing releases of `paxos-ctl` would
@@ -25,6 +26,9 @@ const MARKER_PREFIX: &str = "paxos-build/1 version=";
 
 /// The maximum length of a build marker.
 const MARKER_BYTES_MAX: usize = 128;
+
+/// How much of an executable is searched at a time. A chunk fits in the CPU's cache.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The oldest and the newest cluster version that this build supports.
 ///
@@ -63,21 +67,31 @@ impl Build {
         &OWN
     }
 
-    /// Finds the build marker in an executable. Returns `None` if there is no valid marker, or if
-    /// there are two different markers.
-    pub fn of(executable: &[u8]) -> Option<Build> {
+    /// Reads an executable to its end, and returns its build marker. Returns `None` if there is no
+    /// valid marker, or if there are two different markers. Every byte is also passed to `visit`.
+    pub fn of(
+        mut executable: impl Read,
+        mut visit: impl FnMut(&[u8]),
+    ) -> io::Result<Option<Build>> {
         let mut found = None;
-        let mut rest = executable;
-        while let Some(offset) = memmem::find(rest, MARKER_PREFIX.as_bytes()) {
-            let build = Build::read(&rest[offset..]);
-            rest = &rest[offset + MARKER_PREFIX.len()..];
-            match (&found, build) {
-                (None, Some(build)) => found = Some(build),
-                (Some(other), Some(build)) if *other != build => return None,
-                _ => {}
+        let mut is_ambiguous = false;
+        let mut window = vec![0; MARKER_BYTES_MAX + CHUNK_BYTES];
+        // The window starts with the end of the previous chunk, where a marker may have begun.
+        let mut kept = 0;
+        loop {
+            let end = kept + executable.read(&mut window[kept..])?;
+            if end == kept {
+                return Ok(found.filter(|_| !is_ambiguous));
             }
+            visit(&window[kept..end]);
+            for offset in memmem::find_iter(&window[..end], MARKER_PREFIX) {
+                if let Some(build) = Build::read(&window[offset..end]) {
+                    is_ambiguous |= *found.get_or_insert_with(|| build.clone()) != build;
+                }
+            }
+            kept = end.min(MARKER_BYTES_MAX);
+            window.copy_within(end - kept..end, 0);
         }
-        found
     }
 
     /// Parses a build marker at the start of `bytes`.
@@ -105,12 +119,28 @@ impl Build {
 mod tests {
     use super::*;
 
+    fn build_of(executable: &[u8]) -> Option<Build> {
+        Build::of(executable, |_| {}).unwrap()
+    }
+
+    #[test]
+    fn a_marker_is_found_wherever_a_read_ends() {
+        let bytes = [&[0; 200], BUILD_MARKER.as_bytes(), &[0; 200]].concat();
+        for cut in 0..bytes.len() {
+            let (first, second) = bytes.split_at(cut);
+            let mut visited = Vec::new();
+            let found = Build::of(first.chain(second), |chunk| visited.extend_from_slice(chunk));
+            assert_eq!(found.unwrap().as_ref(), Some(Build::own()), "cut at byte {cut}");
+            assert_eq!(visited, bytes, "cut at byte {cut}");
+        }
+    }
+
     #[test]
     fn this_executable_describes_itself() {
         assert_eq!(Build::own().version, env!("CARGO_PKG_VERSION"));
         assert_eq!(Build::own().cluster_versions, CLUSTER_VERSIONS);
         let executable = std::fs::read(std::env::current_exe().unwrap()).unwrap();
-        assert_eq!(Build::of(&executable).as_ref(), Some(Build::own()));
+        assert_eq!(build_of(&executable).as_ref(), Some(Build::own()));
     }
 
     #[test]
@@ -131,21 +161,22 @@ mod tests {
         };
         let both = [mark("0.2.0", "1-2"), "\0".to_owned(), mark("0.2.0", "1-2")].concat();
         let build = Build { version: "0.2.0".to_owned(), cluster_versions: (1, 2) };
-        assert_eq!(Build::of(both.as_bytes()), Some(build));
-        let two = [mark("0.2.0", "1-2"), mark("0.3.0", "1-2")].concat();
+        assert_eq!(build_of(both.as_bytes()), Some(build));
+        let two = [mark("0.2.0", "1-2"), mark("0.3.0", "1-2")];
         let cut = mark("0.2.0", "1-2").replace(';', "");
         for other in [
             "",
             "\u{7f}ELF",
             MARKER_PREFIX,
-            &two,
+            &two.concat(),
+            &two.join(&"\0".repeat(2 * CHUNK_BYTES)),
             &cut,
             &mark("", "1-2"),
             &mark("0.2.0", "2-1"),
             &mark("0.2.0", "1"),
             &mark("../../x", "1-2"),
         ] {
-            assert_eq!(Build::of(other.as_bytes()), None, "{other:?}");
+            assert_eq!(build_of(other.as_bytes()), None, "{other:?}");
         }
     }
 

@@ -108,9 +108,9 @@ impl Session {
         let architecture = &bootstrap.machine.architecture;
         let suitable = binaries.iter().find_map(|binary| {
             let binary = release::for_architecture(binary, Some(architecture));
-            let (digest, version) = binary_info(&binary).ok()?;
+            let info = binary_info(&binary).ok()?;
             let fits = release::incompatibility(&binary, architecture).is_none();
-            (fits && !is_too_old(&version?)).then_some((binary, digest))
+            (fits && !is_too_old(&info.build?.version)).then_some((binary, info.digest))
         });
         let Some((source, digest)) = suitable else {
             let reason = format!("its binary is older than release {OLDEST_RELEASE}");
@@ -145,14 +145,15 @@ impl Session {
             let reason = "a pod's binary is part of its image";
             return Err(ConnectError::new(reason, "change the image of the pod"));
         };
-        let (digest, version) = binary_info(source).map_err(|error| unreadable(source, &error))?;
-        let version = version.ok_or_else(|| {
+        let info = binary_info(source).map_err(|error| unreadable(source, &error))?;
+        let digest = info.digest;
+        let build = info.build.ok_or_else(|| {
             let reason = format!("{} is not a paxos binary", source.display());
             let hint = "set paxos_binary to the path of a paxos binary for the host";
             ConnectError::new(reason, hint)
         })?;
         let executable = if service.has_versions() {
-            system::version_path(&version, &digest)
+            system::version_path(&build.version, &digest)
         } else {
             service.executable()
         };

@@ -18,7 +18,7 @@ use super::outcome::Refusal;
 use super::rows::has_layout;
 use crate::paxos::ballot::ClusterTime;
 use bytes::BufMut;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The number of changes in a chunk of the list. If a reader holds a clone of the history, a write
@@ -430,7 +430,8 @@ impl HistoryLoader {
         if oldest > revision || self.changes.last().is_some_and(|last| last.revision > revision) {
             return Err(MISMATCH);
         }
-        let mut later: BTreeMap<&[u8], &Option<Row>> = BTreeMap::new();
+        #[expect(clippy::disallowed_types, reason = "the map is never iterated")]
+        let mut later = std::collections::HashMap::<&[u8], &Option<Row>>::new();
         for KeyChange { key, before, after, .. } in self.changes.iter_mut().rev() {
             let written = later.insert(key, before).cloned();
             let written = written.unwrap_or_else(|| keys.shared(Space::Keys, key));

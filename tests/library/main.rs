@@ -27,7 +27,7 @@ mod kubernetes;
 mod monitoring;
 mod node;
 mod release_0_6;
-mod release_0_7;
+mod released_keys;
 mod settings;
 mod storage;
 mod stored_node;

@@ -1,16 +1,16 @@
 # One static program and its licence notices, for nodes and sidecars:
 #
-#   docker build -t paxos:0.7.0 .
+#   docker build -t paxos:0.8.0 .
 #
 # Each folder that is needed is named in .dockerignore: keys never become part of an image. To use a
 # static program that was built elsewhere, put it at target/image/paxos:
 #
-#   docker build -t paxos:0.7.0 --build-arg PROGRAM=prebuilt .
+#   docker build -t paxos:0.8.0 --build-arg PROGRAM=prebuilt .
 #
 # The target "controller" is another image, with paxos-ctl, kubectl and a shell, for the chart's
 # Jobs and k8s/examples/renewal.yaml:
 #
-#   docker build -t paxos-ctl:0.7.0 --target controller .
+#   docker build -t paxos-ctl:0.8.0 --target controller .
 ARG PROGRAM=build
 
 FROM rust:1.100-slim-bookworm AS build

@@ -5268,7 +5268,7 @@ class Lease(BaseLease):
 # ---- __init__.py ----
 # The public names.
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",

@@ -63,7 +63,7 @@ spec:
             app.kubernetes.io/instance: paxos
       containers:
       - name: paxos
-        image: paxos:0.7.0
+        image: paxos:0.8.0
         args:
         - node
         - --config

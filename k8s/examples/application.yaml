@@ -52,7 +52,7 @@ spec:
       initContainers:
       # A native sidecar: it starts before the application, and stops after it.
       - name: paxos
-        image: paxos:0.7.0
+        image: paxos:0.8.0
         restartPolicy: Always
         args:
         - sidecar

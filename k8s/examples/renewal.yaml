@@ -150,7 +150,7 @@ spec:
               type: RuntimeDefault
           containers:
           - name: paxos-ctl
-            image: paxos-ctl:0.7.0
+            image: paxos-ctl:0.8.0
             command: [sh, /etc/paxos/with-keys]
             args:
             - paxos-ctl

@@ -28,7 +28,7 @@ spec:
           type: RuntimeDefault
       containers:
       - name: shell
-        image: paxos-ctl:0.7.0
+        image: paxos-ctl:0.8.0
         command: [sleep, '86400']
         resources:
           limits:

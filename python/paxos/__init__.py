@@ -13,7 +13,7 @@ from ._txn import Compare, Op
 from ._values import Change, Claim, Entry, Event, Fields, History, LockInfo, Text, TxnResult, entry
 from ._view import Snapshot
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 __all__ = [
     "Busy", "Cancelled", "Change", "Claim", "Client", "Closed", "Compacted", "Compare",

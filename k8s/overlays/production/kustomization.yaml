@@ -9,7 +9,7 @@ resources:
 # images:
 # - name: paxos
 #   newName: registry.example.org/paxos
-#   newTag: 0.7.0
+#   newTag: 0.8.0
 patches:
 - path: statefulset.yaml
   target:

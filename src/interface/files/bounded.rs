@@ -1,5 +1,5 @@
 //! Reads files with a size limit, so that a wrong path, such as a disk image or `/dev/zero`, cannot
-//! exhaust memory or take for ever.
+//! exhaust memory or take forever.
 
 use std::fs::File;
 use std::io::{self, Read};

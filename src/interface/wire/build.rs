@@ -81,17 +81,23 @@ impl Build {
         loop {
             let end = kept + executable.read(&mut window[kept..])?;
             if end == kept {
-                return Ok(found.filter(|_| !is_ambiguous));
+                break;
             }
             visit(&window[kept..end]);
             for offset in memmem::find_iter(&window[..end], MARKER_PREFIX) {
-                if let Some(build) = Build::read(&window[offset..end]) {
-                    is_ambiguous |= *found.get_or_insert_with(|| build.clone()) != build;
+                let Some(build) = Build::read(&window[offset..end]) else { continue };
+                if found.as_ref().is_some_and(|earlier| *earlier != build) {
+                    is_ambiguous = true;
                 }
+                found = Some(build);
             }
             kept = end.min(MARKER_BYTES_MAX);
             window.copy_within(end - kept..end, 0);
         }
+        if is_ambiguous {
+            return Ok(None);
+        }
+        Ok(found)
     }
 
     /// Parses a build marker at the start of `bytes`.

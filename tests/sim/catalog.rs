@@ -186,6 +186,7 @@ pub const TESTS: &[Named<fn()>] = named![
     health::generated::plan_tests::most_plans_with_a_fault_require_service,
     health::generated::checker_tests::each_kind_of_violation_is_detected,
     health::generated::checker_tests::truthful_reports_and_excused_alarms_pass,
+    health::generated::checker_tests::an_excused_outage_may_end_with_a_failover,
     health::generated::checker_tests::the_plan_stands_in_for_a_missing_observation_of_batches,
     health::generated::checker_tests::an_incomplete_history_is_refused,
     health::generated::checker_tests::requests_must_not_fail_without_a_fault,

@@ -404,7 +404,11 @@ impl Checker<'_> {
             }
         }
         // A node that only another leader could serve is excused while a quorum is served well.
-        weakest == Service::Required || !self.serves_quorum(window)
+        // The first half of the window suffices, because the failover that ends such a period takes
+        // time. Otherwise a leader that hands over would fail a run that passes if it stays.
+        let first_half = &window[..window.len().div_ceil(2)];
+        let is_excused = || self.serves_quorum(window) || self.serves_quorum(first_half);
+        weakest == Service::Required || !is_excused()
     }
 
     /// A node that must serve has to resume within `resumes_within`. The allowed time starts again

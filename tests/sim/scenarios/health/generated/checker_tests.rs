@@ -5,6 +5,7 @@
 
 use super::checker::{HEALTHY_WITHIN, Violation, check};
 use super::history::{Claim, History, Operation, Outcome, Report, Request, Sample, Source};
+use super::oracle::resumes_within;
 use super::plan::{END, Kind, STEP, Target};
 use super::plan_tests::{FAULT_BEGINS, N1, N2, N3, THROTTLED, fixed_plan};
 use paxos_ssh_core::paxos::ballot::NodeId;
@@ -113,6 +114,28 @@ pub fn truthful_reports_and_excused_alarms_pass() {
     assert_eq!(violations(&[(THROTTLED, Target::All)], &loaded), []);
     let with_better_leader = violations(&[(THROTTLED, Target::Node(N1))], &loaded);
     assert_eq!(with_better_leader, [Violation::Readiness, Violation::NoResumption]);
+}
+
+/// A leader with bad links may stay while it serves a quorum, although it does not serve a third
+/// node. Replacing it is then no violation either, but the new leader must serve that node in time.
+pub fn an_excused_outage_may_end_with_a_failover() {
+    let faults = [(THROTTLED, Target::Node(N1))];
+    let allowed = resumes_within(&fixed_plan(3, &faults));
+    let is_late = |failover: u64, resumes: u64| {
+        let mut history = healthy_history();
+        history.requests.retain(|request| {
+            request.node != N3 || !(FAULT_BEGINS..resumes).contains(&request.sent)
+        });
+        for sample in history.samples.iter_mut().filter(|sample| sample.at >= failover) {
+            sample.leader = Some(N2);
+            sample.ballot = 2;
+        }
+        violations(&faults, &history).contains(&Violation::NoResumption)
+    };
+    for failover in (FAULT_BEGINS + allowed..END - 2 * allowed).step_by(2_000) {
+        assert!(!is_late(failover, failover + 2_000), "failover at {failover} ms");
+        assert!(is_late(failover, failover + allowed), "failover at {failover} ms");
+    }
 }
 
 /// Histories of real processes lack `is_replicating`, so the checker must infer it from the plan.

@@ -340,6 +340,14 @@ pub fn slow_recoveries_break_no_other_rule() {
     .check_except_for_delays();
     // The only link of the quorum stays silent for a while after heavy loss has ended.
     leader_that_loses_a_third_of_its_packets(50_844).check_except_for_delays();
+    // Large packets to a distant leader are lost, but it still gets the votes of one follower.
+    WrittenPlan {
+        cluster: Topology::of(3).in_sites(&[93, 139, 158]),
+        faults: vec![Fault::at(7_500, LossBySize { bytes_max: 814 }, Node(LEADER)).incoming()],
+        load: Load::at(&[1, 3, 3], 38_315, 500),
+        first_seed: 176_191_644_000_158,
+    }
+    .check_except_for_delays();
 }
 
 /// Returns whether some node serves no reads or no writes for so long that it must report that.

@@ -293,6 +293,9 @@ fault_single_store() {
 # Nodes compare their stores at each snapshot.
 fault_damaged_memory() {
     say "a bit that flips in the memory of a node"
+    # Earlier faults have replaced two stores with copies of the third. The copies can outvote the
+    # damaged store only after they have agreed with each other on a snapshot.
+    write_to_snapshot node2
     on node2 put damaged value-in-bad-memory >/dev/null
     # Until the log has the good value.
     sleep 1

@@ -166,11 +166,14 @@ fault_sidecar() {
 
 fault_leaders() {
     say "leaders that hang, one after the other"
-    local leader
+    local leader follower
     for _ in 1 2 3 4 5 6 7; do
         leader=$(leader)
         kill -STOP "$(pid "$leader")"
-        sleep 1.5
+        # The election timeout adapts to such pauses, so wait until a new leader accepts a write.
+        follower=node1
+        [ "$leader" != node1 ] || follower=node2
+        on $follower put elected yes --timeout 20s >/dev/null
         kill -CONT "$(pid "$leader")"
         sleep 0.5
     done

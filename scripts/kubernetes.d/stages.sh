@@ -383,9 +383,9 @@ upgrade() {
     run_operations_guide "Upgrade" 2
     paxos-ctl status inventory/kubernetes.yaml || [ $? = 2 ]
     check_voters 3
-    check_version_is_raised
     run_operations_guide "Upgrade" 3
     check_voters 3
+    check_version_is_raised
 }
 
 # Installs an earlier release from its own manifests, and upgrades it under load.

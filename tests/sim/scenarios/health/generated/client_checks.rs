@@ -29,8 +29,9 @@ const IN_TIME: u64 = 4_000;
 /// slack.
 const STALE_MAX: u64 = 15_000 + 2_000;
 
-/// A sidecar that gets SIGTERM may first finish its requests, and must then connect again.
-const RESTARTED_WITHIN: u64 = TIMEOUT + 2_000;
+/// A sidecar that gets SIGTERM first finishes the requests of its own APIs, and then those of the
+/// etcd API, which accepts new calls until then. It must then connect again.
+const RESTARTED_WITHIN: u64 = 2 * TIMEOUT + 2_000;
 
 impl Checker<'_> {
     /// Returns one finding for each kind of violation, which covers all affected clients.

@@ -161,6 +161,7 @@ pub const TESTS: &[Named<fn()>] = named![
     elections::transfers::an_old_request_does_not_undo_a_newer_transfer,
     storage::store_limit::a_refused_request_id_keeps_its_deadline,
     storage::store_limit::the_leader_holds_back_the_ids_of_a_node_without_a_store,
+    checks::snapshots::only_a_sender_may_skip_snapshots_and_only_four,
     checks::linearizable::tests::a_stale_read_has_no_order,
     checks::linearizable::tests::overlapping_operations_may_have_either_order_but_only_one,
     checks::linearizable::tests::a_write_of_unknown_outcome_applies_late_or_never_and_at_most_once,

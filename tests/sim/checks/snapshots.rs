@@ -6,9 +6,9 @@
 
 use super::{Machine, digest, violated};
 use bytes::Bytes;
-use paxos_ssh_core::paxos::ballot::Slot;
+use paxos_ssh_core::paxos::ballot::{NodeId, Slot};
 use paxos_ssh_core::paxos::message::{Entry, Payload};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The snapshots taken so far, and the sizes of the entries between them.
 #[derive(Default)]
@@ -19,7 +19,13 @@ pub struct Snapshots {
     entries: BTreeMap<Slot, u64>,
     /// For each slot, the digest of the first snapshot file and the node that wrote it.
     taken: BTreeMap<Slot, (u64, Machine)>,
+    /// The nodes that have sent a part of a snapshot to a peer.
+    senders: BTreeSet<Machine>,
 }
+
+/// A node that has sent a snapshot may skip this many snapshots in a row, to keep the log entries
+/// that the receiver needs next.
+const SKIPPED_MAX: usize = 4;
 
 /// The bytes counted for each slot in addition to its command.
 pub const SLOT_BYTES: u64 = 64;
@@ -40,6 +46,18 @@ impl Snapshots {
             _ => 0,
         };
         self.entries.insert(slot, SLOT_BYTES + command);
+    }
+
+    pub fn record_sender(&mut self, machine: Machine) {
+        self.senders.insert(machine);
+    }
+
+    /// Returns how many snapshots a node has skipped with good reason since its `newest` one.
+    pub fn skipped_by(&self, machine: Machine, newest: Slot) -> u64 {
+        if !self.senders.contains(&machine) {
+            return 0;
+        }
+        self.taken.range(newest.next()..).take(SKIPPED_MAX).count() as u64
     }
 
     /// Checks a snapshot file that a learner wrote.
@@ -63,5 +81,20 @@ impl Snapshots {
                 violated("snapshots", &message);
             }
         }
+    }
+}
+
+/// The check of a log's size must not excuse a node that has stopped taking snapshots.
+pub fn only_a_sender_may_skip_snapshots_and_only_four() {
+    let sender = NodeId(1);
+    let other = NodeId(2);
+    let mut snapshots = Snapshots::new(0);
+    snapshots.record_sender(sender);
+    for slot in 1..=9 {
+        snapshots.check_file(NodeId(3), Slot(slot), b"the same data");
+    }
+    for (newest, skipped) in [(9, 0), (8, 1), (5, 4), (1, 4)] {
+        assert_eq!(snapshots.skipped_by(sender, Slot(newest)), skipped);
+        assert_eq!(snapshots.skipped_by(other, Slot(newest)), 0);
     }
 }

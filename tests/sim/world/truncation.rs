@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The limit on a log's size, as a percentage of its expected size: that of the store, plus four
-/// segments, plus the entries between two snapshots. The limit is generous, at twice the maximum
-/// seen in a thousand simulations.
+/// segments, plus the entries between two snapshots, and those of any snapshots that the node has
+/// skipped for a peer. The limit is generous, at twice the maximum seen in a thousand simulations.
 const LOG_PERCENT_MAX: u64 = 1_000;
 
 /// The deadline for writing a small snapshot and truncating the log is this time plus
@@ -51,9 +51,13 @@ impl World {
         let (_, newest) = self.checks.members.newest();
         let has_changed = newest.number.0 > 1;
         let burst = if has_changed { u64::from(self.params.window) * SLOT_BYTES } else { 0 };
-        let allowance = 4 * self.params.segment_bytes + self.params.snapshot_after.max(burst);
-        self.nodes.values().filter_map(move |node| {
+        let interval = self.params.snapshot_after.max(burst);
+        self.nodes.iter().filter_map(move |(machine, node)| {
             let store = node.store()?;
+            let files = node.disk.durable_files(Path::new(SNAPSHOT_DIRECTORY));
+            let snapshot = files.iter().filter_map(|file| snapshot_slot(file)).max();
+            let skipped = snapshot.map_or(0, |it| self.checks.snapshots.skipped_by(*machine, it));
+            let allowance = 4 * self.params.segment_bytes + (1 + skipped) * interval;
             let log = node.disk.used_bytes(Path::new(LOG_DIRECTORY));
             Some(log * 100 / (store.bytes() + allowance))
         })

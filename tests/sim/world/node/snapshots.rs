@@ -108,6 +108,9 @@ impl World {
                 // A value that was corrupted in memory spreads with the snapshot.
                 self.memory.corrupted.extend(is_damaged(&store.view()).then_some(machine));
             }
+            if matches!(event, SnapshotEvent::Piece(..)) {
+                self.checks.snapshots.record_sender(machine);
+            }
             // Once the faults are healed, each chunk that is sent extends the deadline for the
             // cluster's recovery. Only a limited number count, so that endless transfers still
             // fail.

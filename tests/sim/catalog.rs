@@ -90,6 +90,7 @@ pub const SCENARIOS: &[Scenario] = named![
     members::survivors::entries_that_a_survivor_knows_as_chosen_stay_chosen,
     members::survivors::survivors_of_too_few_losses_hold_every_acknowledged_write,
     members::voters::votes_count_while_voters_come_and_go,
+    requests::change_log::the_list_of_changes_does_not_depend_on_the_steps,
     requests::coordination::an_outage_takes_little_from_a_lease,
     requests::coordination::ten_elections_do_not_reset_a_lease,
     requests::coordination::the_store_agrees_with_a_naive_model,
@@ -157,6 +158,7 @@ pub const SCENARIOS: &[Scenario] = named![
 pub const TESTS: &[Named<fn()>] = named![
     elections::connectivity::the_leader_keeps_its_quorum_only_with_three_nodes,
     requests::bounds::leadership_transfer_requests_do_not_pile_up,
+    requests::change_log::a_change_is_known_although_it_was_compacted_in_the_same_step,
     elections::transfers::a_transfer_succeeds_when_a_link_comes_up_after_the_request,
     elections::transfers::an_old_request_does_not_undo_a_newer_transfer,
     storage::store_limit::a_refused_request_id_keeps_its_deadline,

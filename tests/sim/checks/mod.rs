@@ -211,6 +211,7 @@ impl Checks {
                         self.validity.check_learned(slot, &entry);
                         self.snapshots.record_learned(slot, &entry);
                         self.coordination.borrow_mut().leases.record_renewals(slot, &entry);
+                        self.coordination.borrow_mut().replay.record_learned(slot, &entry);
                         // This is true once per slot, and not for an ignored entry of an old
                         // leader.
                         if self.time.check_learned(slot, digest, &entry) {

@@ -1,11 +1,13 @@
 //! Checks the guarantees of transactions, watches, leases and locks.
 //!
 //! All checks use one reference list of changes, which is taken from the first store to reach each
-//! revision. `digests.rs` checks that all stores make the same changes.
+//! revision, or from `replay` if that store has already compacted it. `digests.rs` checks that all
+//! stores make the same changes.
 
 pub mod leases;
 pub mod locks;
 pub mod model;
+pub mod replay;
 pub mod transactions;
 pub mod watches;
 
@@ -23,6 +25,7 @@ use paxos_ssh_core::store::upkeep::Upkeep;
 use paxos_ssh_core::store::versions::SERVING_VERSION;
 use paxos_ssh_server::disk::engine::MemoryEngine;
 use std::collections::BTreeMap;
+use transactions::Transactions;
 
 /// The prefix of all keys that the coordination clients use.
 pub const ROOT: &str = "x/";
@@ -66,30 +69,29 @@ impl ChangeLog {
         self.versions.get(key)?.range(..=revision).next_back()?.1.as_ref()
     }
 
-    /// A store that catches up can apply revisions and compact them in a single step, before any
-    /// check has seen them. This method records their effect on the keys that have not changed
-    /// since.
-    fn bridge_compacted_changes(&mut self, store: &Store<MemoryEngine>) {
+    /// Returns whether the store has compacted changes that are not in this list yet.
+    fn has_missed_changes_of(&self, store: &Store<MemoryEngine>) -> bool {
         let first_kept = store.changes_after(self.revision).next().map(|event| event.revision);
-        let last_missed = first_kept.map_or(store.revision(), |first| first - 1);
-        if last_missed <= self.revision {
-            return;
+        first_kept.map_or(store.revision(), |first| first - 1) > self.revision
+    }
+
+    /// Adds the store's changes that are newer than this list.
+    fn add_changes(&mut self, store: &Store<MemoryEngine>, transactions: &mut Transactions) {
+        if self.has_missed_changes_of(store) {
+            violated("history", &format!("the changes after {} are missing", self.revision));
         }
-        let view = store.view();
-        let changed_later = Vec::from_iter(store.changes_after(last_missed).map(|event| event.key));
-        for (key, versions) in &mut self.versions {
-            if view.get(key).is_none() && !changed_later.contains(key) {
-                versions.insert(last_missed, None);
+        for event in store.changes_after(self.revision) {
+            self.history_bytes_before.entry(event.revision).or_insert(self.history_bytes);
+            self.history_bytes += CHANGE_BYTES + event.key.len() as u64 + self.value_bytes_max;
+            if event.key.starts_with(ROOT.as_bytes()) {
+                let row = event.item.as_ref().map(Row::of);
+                transactions.check_value_is_unique(&event.key, row.as_ref());
+                let versions = self.versions.entry(event.key.clone()).or_default();
+                versions.insert(event.revision, row.clone());
+                self.changes.entry(event.revision).or_default().push((event.key, row));
             }
         }
-        let mut after = None;
-        while let items @ [.., last] = &view.page(ROOT.as_bytes(), after).items[..] {
-            for item in items.iter().filter(|item| item.revision <= last_missed) {
-                let versions = self.versions.entry(item.key.clone()).or_default();
-                versions.insert(item.revision, Some(Row::of(item)));
-            }
-            after = Some(last.key.clone());
-        }
+        self.revision = self.revision.max(store.revision());
     }
 
     /// Returns whether the changes from `revision` onwards may exceed seven eighths of the history
@@ -114,7 +116,8 @@ impl ChangeLog {
 #[derive(Default)]
 pub struct Coordination {
     pub change_log: ChangeLog,
-    pub transactions: transactions::Transactions,
+    pub replay: replay::Replay,
+    pub transactions: Transactions,
     pub leases: leases::Leases,
     pub locks: locks::Locks,
     /// How often each guarantee was checked.
@@ -161,19 +164,12 @@ impl Coordination {
         if store.cluster_version() < SERVING_VERSION {
             violated("versions", "a write was applied before the cluster version was raised");
         }
-        self.change_log.bridge_compacted_changes(store);
-        for event in store.changes_after(self.change_log.revision) {
-            let log = &mut self.change_log;
-            log.history_bytes_before.entry(event.revision).or_insert(log.history_bytes);
-            log.history_bytes += CHANGE_BYTES + event.key.len() as u64 + log.value_bytes_max;
-            if event.key.starts_with(ROOT.as_bytes()) {
-                let row = event.item.as_ref().map(Row::of);
-                self.transactions.check_value_is_unique(&event.key, row.as_ref());
-                let versions = self.change_log.versions.entry(event.key.clone()).or_default();
-                versions.insert(event.revision, row.clone());
-                self.change_log.changes.entry(event.revision).or_default().push((event.key, row));
+        if self.change_log.has_missed_changes_of(store) {
+            self.count("replays of the log", 1);
+            while let Some(replayed) = self.replay.apply_next(store.applied()) {
+                self.change_log.add_changes(replayed, &mut self.transactions);
             }
         }
-        self.change_log.revision = store.revision();
+        self.change_log.add_changes(store, &mut self.transactions);
     }
 }

@@ -1,6 +1,7 @@
 //! Scenarios that test client requests: overload, retries, sessions and the replicated clock.
 
 pub mod bounds;
+pub mod change_log;
 pub mod coordination;
 pub mod expiry;
 pub mod late_writes;

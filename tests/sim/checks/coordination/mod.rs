@@ -45,7 +45,7 @@ pub type Change = (Bytes, Option<Row>);
 pub struct ChangeLog {
     /// The newest revision that any store has reached.
     pub revision: u64,
-    changes: BTreeMap<u64, Vec<Change>>,
+    pub changes: BTreeMap<u64, Vec<Change>>,
     /// The rows of each key, by the revision that wrote them.
     versions: BTreeMap<Bytes, BTreeMap<u64, Option<Row>>>,
     /// The highest revision in any proposed compaction.
@@ -75,7 +75,8 @@ impl ChangeLog {
         first_kept.map_or(store.revision(), |first| first - 1) > self.revision
     }
 
-    /// Adds the store's changes that are newer than this list.
+    /// Adds the store's changes that are newer than this list. Every revision must have a change,
+    /// which holds because no simulated client imports revisions, and none sees a recovery.
     fn add_changes(&mut self, store: &Store<MemoryEngine>, transactions: &mut Transactions) {
         if self.has_missed_changes_of(store) {
             violated("history", &format!("the changes after {} are missing", self.revision));
@@ -167,6 +168,9 @@ impl Coordination {
         if self.change_log.has_missed_changes_of(store) {
             self.count("replays of the log", 1);
             while let Some(replayed) = self.replay.apply_next(store.applied()) {
+                if replayed.applied() == store.applied() && replayed.digest() != store.digest() {
+                    violated("history", "the replay of the log differs from a node's store");
+                }
                 self.change_log.add_changes(replayed, &mut self.transactions);
             }
         }

@@ -88,8 +88,8 @@ pub fn the_list_of_changes_does_not_depend_on_the_steps(runner: &Runner) {
         let expected = &world.checks.coordination.borrow().change_log;
         assert_eq!(in_steps.change_log.revision, expected.revision);
         for revision in 1..=expected.revision {
-            let keys = in_steps.change_log.keys_at(revision);
-            assert_eq!(keys, expected.keys_at(revision), "at revision {revision}");
+            let changes = in_steps.change_log.changes.get(&revision);
+            assert_eq!(changes, expected.changes.get(&revision), "at revision {revision}");
         }
         Stats { seeds: 1, coordination: in_steps.counts, ..Stats::default() }
     });

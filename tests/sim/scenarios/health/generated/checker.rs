@@ -394,8 +394,14 @@ impl Checker<'_> {
             && cluster.voters().filter(is_fast).count() as u64 >= cluster.phase2
     }
 
-    /// Returns whether a node had to serve requests throughout a window.
-    fn must_serve(&self, node: NodeId, window: &[Sample]) -> bool {
+    /// Returns whether a node had to serve requests throughout a window. A node that only another
+    /// leader could serve need not do so if `is_excused` accepts the window.
+    fn must_serve(
+        &self,
+        node: NodeId,
+        window: &[Sample],
+        is_excused: fn(&Self, &[Sample]) -> bool,
+    ) -> bool {
         let mut weakest = Service::Required;
         for sample in window.iter().rev() {
             weakest = weakest.min(self.oracle(sample.at).service(node, sample.leader));
@@ -403,12 +409,15 @@ impl Checker<'_> {
                 return false;
             }
         }
-        // A node that only another leader could serve is excused while a quorum is served well.
-        // The first half of the window suffices, because the failover that ends such a period takes
-        // time. Otherwise a leader that hands over would fail a run that passes if it stays.
+        weakest == Service::Required || !is_excused(self, window)
+    }
+
+    /// Like `serves_quorum`, but the first half of the window suffices, because a failover may end
+    /// such a period. Otherwise that failover would count as a violation, although keeping the
+    /// leader would not.
+    fn serves_quorum_until_failover(&self, window: &[Sample]) -> bool {
         let first_half = &window[..window.len().div_ceil(2)];
-        let is_excused = || self.serves_quorum(window) || self.serves_quorum(first_half);
-        weakest == Service::Required || !is_excused()
+        self.serves_quorum(window) || self.serves_quorum(first_half)
     }
 
     /// A node that must serve has to resume within `resumes_within`. The allowed time starts again
@@ -417,8 +426,9 @@ impl Checker<'_> {
         let allowed = resumes_within(self.plan) + operation.interval();
         let is_late = |sample: &&Sample| {
             let period = sample.at - allowed..sample.at;
+            let window = self.history.window(sample.at, allowed);
             !self.plan.faults.iter().any(|fault| period.contains(&fault.begins))
-                && self.must_serve(node, self.history.window(sample.at, allowed))
+                && self.must_serve(node, window, Self::serves_quorum_until_failover)
         };
         self.gaps(node, operation).into_iter().find_map(|(began, ended)| {
             let overdue = self.history.between(began + allowed, ended.saturating_sub(STEP));
@@ -434,10 +444,11 @@ impl Checker<'_> {
         let is_lost =
             |sample: &&Sample| sample.report(node).is_some_and(|report| report.has_lost_lock);
         let at = self.history.samples.iter().find(is_lost)?.at;
+        let window = self.history.window(at, TTL.as_millis() as u64);
         let must_survive = self.plan.faults.len() <= 1
             && self.plan.faults.iter().all(|fault| fault.phases.is_none())
             && resumes_within(self.plan) <= LOCKS_SURVIVE
-            && self.must_serve(node, self.history.window(at, TTL.as_millis() as u64));
+            && self.must_serve(node, window, Self::serves_quorum);
         must_survive.then(|| (at, format!("the client of {node} loses its lock")))
     }
 

@@ -23,8 +23,8 @@ pub struct Snapshots {
     senders: BTreeSet<Machine>,
 }
 
-/// A node that has sent a snapshot may skip this many snapshots in a row, to keep the log entries
-/// that the receiver needs next.
+/// While a peer downloads its snapshot, a node may skip this many snapshots in a row, to keep the
+/// log entries that the peer needs next.
 const SKIPPED_MAX: usize = 4;
 
 /// The bytes counted for each slot in addition to its command.
@@ -52,7 +52,8 @@ impl Snapshots {
         self.senders.insert(machine);
     }
 
-    /// Returns how many snapshots a node has skipped with good reason since its `newest` one.
+    /// Returns how many snapshots a node may have skipped for a peer since its `newest` one. A node
+    /// that has sent a snapshot counts as a sender for the rest of the run.
     pub fn skipped_by(&self, machine: Machine, newest: Slot) -> u64 {
         if !self.senders.contains(&machine) {
             return 0;
@@ -84,7 +85,7 @@ impl Snapshots {
     }
 }
 
-/// The check of a log's size must not excuse a node that has stopped taking snapshots.
+/// The check of a log's size allows for a limited number of skipped snapshots.
 pub fn only_a_sender_may_skip_snapshots_and_only_four() {
     let sender = NodeId(1);
     let other = NodeId(2);

@@ -472,7 +472,7 @@ class EtcdTests(Part):
             passes, failures, skips, omissions = (
                 passed[0].figures[f"{suite} {outcome}"] for outcome in TEST_OUTCOMES)
             sentences.append(f"{suite}: {passes} passed; for the listed reasons, {failures} "
-                             f"failed, {skips} skipped themselves and {omissions} were left out")
+                             f"failed, {skips} skipped themselves and {omissions} did not run")
         return ". ".join(sentences)
 
 

@@ -182,8 +182,8 @@ class EvidenceTest(unittest.TestCase):
         page = self.page_after("etcd-tests", FAILED, when="etcd", then=fail_after_build)
         self.assertIn("FAILED**: `a.go:TestB` |", page)
         page = self.page_after("etcd-tests --retry")
-        self.assertRegex(page, "etcd: 9 passed; [^.]* 3 failed, 2 skipped [^.]* 4 were left out")
-        self.assertRegex(page, "Kubernetes: 18 passed; .* 5 failed, 6 skipped .* 0 were left out")
+        self.assertRegex(page, "etcd: 9 passed; [^.]* 3 failed, 2 skipped [^.]* 4 did not run")
+        self.assertRegex(page, "Kubernetes: 18 passed; .* 5 failed, 6 skipped .* 0 did not run")
 
     def test_kubernetes_tests_must_print_their_own_summary(self) -> None:
         only_etcd = "echo etcd 3.5: 9 passed, 3 failed, 2 skipped, 4 left out; exit"
